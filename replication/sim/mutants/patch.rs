@@ -1,7 +1,7 @@
-//! Defects as text: what the engine's source says, and what it would say with the defect.
+//! Applies the text patches in `defects.txt` to the engine's source.
 //!
-//! The text must occur exactly once, whatever its white space, or the build fails. This code knows nothing
-//! about Rust except where an `if` needs parentheses.
+//! The original text of each patch must occur exactly once, ignoring whitespace, or the build
+//! fails. The only Rust syntax handled here is where an `if` needs parentheses.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use std::ops::Range;
 /// The path of the list, for error messages.
 const LIST_PATH: &str = "replication/sim/mutants/defects.txt";
 
-/// The content of the list.
+/// The parsed contents of `defects.txt`.
 #[derive(Default)]
 pub(crate) struct DefectList {
     /// Name and description.
@@ -17,7 +17,7 @@ pub(crate) struct DefectList {
     sites: Vec<PatchSite>,
 }
 
-/// A place in the engine that changes.
+/// One patch to the engine's source.
 struct PatchSite {
     /// The defects that change it.
     names: Vec<String>,
@@ -30,7 +30,7 @@ struct PatchSite {
 }
 
 impl DefectList {
-    /// Reads a list. Its first lines explain the format.
+    /// Parses the list. The format is explained at the top of `defects.txt`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut list = Self::default();
         let mut names = Vec::new();
@@ -63,7 +63,7 @@ impl DefectList {
         Ok(list)
     }
 
-    /// Checks that each defect has a place, and each place a defect and a file.
+    /// Checks that each defect has a patch, and that each patch names a known defect and file.
     pub(crate) fn validate(&self, files: &[String]) -> Result<(), String> {
         let is_defined = |name: &String| self.defects.iter().any(|(defect, _)| defect == name);
         for site in &self.sites {
@@ -90,7 +90,7 @@ impl DefectList {
         format!("&[\n{}]", rows.collect::<String>())
     }
 
-    /// The source of a file with its defects.
+    /// Returns `source` with the patches for `file` applied.
     pub(crate) fn apply(&self, file: &str, source: &str) -> Result<String, String> {
         let mut changes: BTreeMap<(usize, usize), Vec<&PatchSite>> = BTreeMap::new();
         let mut appended = String::new();

@@ -9,17 +9,17 @@
 #![cfg(not(test))]
 #![allow(warnings, clippy::all, reason = "lints judge the engine, not its copy")]
 
-/// A defect.
+/// A defect that can be switched on in the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mutant {
-    /// Its name.
+    /// The name in `defects.txt`.
     pub name: &'static str,
-    /// The rule that it leaves out.
+    /// Describes the rule that the defect breaks.
     pub story: &'static str,
 }
 
 impl Mutant {
-    /// All of them.
+    /// All defects in `defects.txt`.
     pub const ALL: &'static [Self] = include!(concat!(env!("OUT_DIR"), "/all.rs"));
 
     /// Calls `run` with this defect in every engine of this thread.
