@@ -13,7 +13,7 @@ use turmoil::net::TcpStream;
 
 use crate::node::{HTTP_PORT, NODES, name};
 
-/// Longer than any answer of a running node may take.
+/// Longer than any response of a running node may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Connections of one caller.
@@ -22,7 +22,6 @@ pub struct SimHttpClient {
     connections: [Option<SendRequest<Full<Bytes>>>; NODES],
 }
 
-/// Base of a node's URLs.
 pub fn base_url(node: usize) -> String {
     format!("http://{}/cas", name(node))
 }
@@ -77,7 +76,7 @@ impl SimHttpClient {
         let (sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(|error| CallError::Connect(error.to_string()))?;
-        // An error of the connection reaches the request that waits for an answer on it.
+        // A connection error is reported through the pending request.
         tokio::spawn(async move {
             let _ = connection.await;
         });
@@ -85,7 +84,7 @@ impl SimHttpClient {
     }
 }
 
-/// The request on the wire: a path, and what a browser sends besides.
+/// Builds the request as a browser sends it, with the path and a `Host` header.
 fn build_request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     let invalid = |error: &dyn std::fmt::Display| CallError::Url(format!("{}: {error}", call.url));
     let url: Uri = call.url.parse().map_err(|error| invalid(&error))?;

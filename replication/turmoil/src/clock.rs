@@ -52,7 +52,7 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
         tv_sec: now.as_secs() as libc::time_t,
         tv_nsec: now.subsec_nanos().into(),
     };
-    // SAFETY: the caller promises that `time` is valid.
+    // SAFETY: the caller guarantees that `time` is valid.
     unsafe { time.write(now) };
     0
 }

@@ -1,4 +1,4 @@
-//! The files of a run: what an operator would write for three nodes.
+//! Writes the configuration files for the three nodes of a run.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -10,14 +10,14 @@ use tempfile::TempDir;
 
 use crate::node::{BoxError, NODES, PEER_PORT, name};
 
-/// People who can sign in, `user0` and so on.
+/// The number of users, named `user0` and so on.
 pub const USERS: usize = 20;
-/// Everybody's password.
+/// The password of every user.
 pub const PASSWORD: &str = "correct horse";
-/// Applications, by number.
+/// The number of services.
 pub const SERVICES: u64 = 5;
 
-/// The least work that Argon2 allows: a run signs in hundreds of people.
+/// The lowest cost that Argon2 allows, since a run has hundreds of logins.
 const MIN_HASH_COST: Argon2Cost = Argon2Cost {
     memory_kib: 8,
     passes: 1,
@@ -53,7 +53,6 @@ const SERVICE: &str = r#"{
 }
 "#;
 
-/// An application's URL.
 pub fn service_url(number: u64) -> String {
     format!("http://app{number}.example.org/in?x=1")
 }

@@ -1,5 +1,5 @@
-//! Records every request of a run and its answer, in the format of `castor-loadtest check`, and has
-//! that program check them.
+//! Records every request and response of a run in the format of `castor-loadtest check`, and runs
+//! that checker on them.
 
 use std::fmt::Write as _;
 
@@ -15,9 +15,9 @@ use crate::trace;
 #[derive(Default)]
 pub struct RunHistory {
     lines: Vec<HistoryLine>,
-    /// Service tickets that may be refused, because the nodes that knew them are gone.
+    /// The number of service tickets that may be refused because the nodes that held them are gone.
     pub allowed_refusals: u64,
-    /// Callers that may call again; a caller that got no answer never does.
+    /// Caller ids that can be reused. An id whose call got no response is never reused.
     idle_callers: Vec<u64>,
     callers: u64,
     sessions: u64,
@@ -27,7 +27,6 @@ pub struct RunHistory {
     pub unanswered: u64,
 }
 
-/// A call under way.
 pub struct StartedCall {
     process: u64,
     node: usize,

@@ -1,14 +1,14 @@
-//! Runs whole nodes in a simulated network: HTTP, pages, tickets, and replication with QUIC, TLS and
-//! gossip.
+//! Runs whole nodes in a simulated network: HTTP, pages, tickets, and replication with QUIC, TLS
+//! and gossip.
 //!
-//! Only sockets, clock and random numbers are simulated. Each seed is a run of about 38 simulated seconds:
-//! people and applications use all nodes over HTTP, while there are two faults (cut, one-way cut, power off
-//! and restart), loss and duplication; then everything must heal. Each run is a process of its own, so that
-//! no earlier run can influence it.
+//! Only sockets, clocks and random numbers are simulated. Each seed is a run of about 38 simulated
+//! seconds. Users and services call all nodes over HTTP during packet loss, duplication and two
+//! faults (a partition, a one-way partition, or a crash and restart); then the cluster must heal.
+//! Each run has its own process, so that earlier runs cannot influence it.
 //!
-//! `castor-turmoil --seeds 20` runs the first twenty seeds on two processors, every fifth seed twice: the
-//! same seed must give the same trace, to the byte of every datagram. `castor-turmoil --seed 7 --trace`
-//! replays one. Exits 1 on a violation.
+//! `castor-turmoil --seeds 20` runs the first twenty seeds on two processors. Every fifth seed runs
+//! twice and must give the same trace, down to each byte of every datagram. `castor-turmoil --seed
+//! 7 --trace` replays one seed. The exit code is 1 on a violation.
 
 mod client;
 mod clock;
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one seed here; prints what [`run_many`] reads.
+/// Runs one seed in this process, and prints the summary that [`run_many`] parses.
 fn run_one(seed: u64, trace: bool) -> Result<bool, BoxError> {
     let thread =
         std::thread::spawn(move || run::run(seed, trace).map_err(|error| error.to_string()));
@@ -154,7 +154,7 @@ fn check_seed(seed: u64, totals: &Mutex<RunTotals>) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Runs a seed in a process of its own; returns its last line, and whether all rules were kept.
+/// Runs a seed in a child process. Returns its summary line and whether it passed.
 fn run_child(seed: u64) -> Result<(String, bool), BoxError> {
     let output = Command::new(std::env::current_exe()?)
         .args(["--seed", &seed.to_string()])

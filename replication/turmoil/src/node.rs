@@ -30,9 +30,7 @@ use crate::{provider, socket, tcp};
 
 /// Nodes of a cluster.
 pub const NODES: usize = 3;
-/// Where nodes reach each other.
 pub const PEER_PORT: u16 = 8445;
-/// Where people and applications reach a node.
 pub const HTTP_PORT: u16 = 8443;
 
 pub type BoxError = Box<dyn std::error::Error>;
@@ -62,7 +60,7 @@ impl TurmoilNode {
         let checked = load_config(index, &files, &wall_clock)?;
         let metrics = Metrics::new(castor_proto::version::CURRENT.number())?;
         let registry = metrics.registry().clone();
-        // Bound before the peers learn of the node, as in the server.
+        // Bind before joining the cluster, as the server does.
         let listener = tcp::listen(HTTP_PORT).await?;
 
         let advertise = SocketAddr::new(address, PEER_PORT);
@@ -112,7 +110,7 @@ impl TurmoilNode {
         })
     }
 
-    /// Peers that gossip believes alive, and links that are up.
+    /// Returns the number of live peers according to gossip, and the number of links.
     pub fn peer_counts(&self) -> (usize, usize) {
         let alive = |member: &MemberInfo| member.alive;
         let alive = self.network.members().into_iter().filter(alive).count();

@@ -43,7 +43,7 @@ pub fn below(end: u64) -> u64 {
 /// As for the original: `buffer` has space for `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
-    // SAFETY: the caller promises this space.
+    // SAFETY: the caller guarantees that `buffer` has `length` bytes.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     if fill(bytes) {
         return length.cast_signed();

@@ -16,7 +16,7 @@ use crate::{clock, random, socket, trace};
 
 /// Load and faults end at this simulated time.
 const LOAD_END: Duration = Duration::from_secs(25);
-/// By this time everything has healed, and the run asks for every session.
+/// By this time the cluster has healed, and every session is verified on every node.
 const VERIFY_START: Duration = Duration::from_secs(35);
 /// This long after the last answer all nodes must have the same state.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ pub struct RunResult {
 /// A fault, or its end, at a moment of simulated time.
 #[derive(Clone, Copy, Debug)]
 enum FaultAction {
-    /// Cuts a node off from the others, or only from the messages that they send to it.
+    /// Partitions a node from the others. With the flag, only messages to the node are dropped.
     Cut(usize, bool),
     Heal(usize),
     /// Power off.
@@ -70,9 +70,9 @@ fn fault_schedule() -> Vec<(Duration, FaultAction)> {
     schedule
 }
 
-/// How many service tickets may be refused. While a node was away or cut off, the issuers had too few other
-/// nodes to share a ticket with. A node that is powered off within a ticket's life after that takes its own
-/// tickets along: no more than one node issues here in 10 s.
+/// Returns how many service tickets may be refused. While a node is down or partitioned, issuers
+/// have too few peers to replicate a ticket. A node that crashes within a ticket lifetime after
+/// that loses its own tickets, at most as many as it issues in 10 s.
 fn allowed_refusals(schedule: &[(Duration, FaultAction)]) -> u64 {
     let actions: Vec<FaultAction> = schedule.iter().map(|(_, action)| *action).collect();
     match actions.as_slice() {
@@ -199,8 +199,8 @@ pub fn run(seed: u64, print: bool) -> Result<RunResult, BoxError> {
     })
 }
 
-/// Advances the time and applies the faults, until all sessions were asked for and nothing more
-/// happens.
+/// Advances time and applies the faults, until all sessions are verified and the cluster has
+/// settled.
 fn drive(sim: &mut Sim<'_>, state: &SharedRunState) -> Result<(), BoxError> {
     let schedule = fault_schedule();
     state.borrow_mut().history.allowed_refusals = allowed_refusals(&schedule);
@@ -231,7 +231,6 @@ fn drive(sim: &mut Sim<'_>, state: &SharedRunState) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The software of a simulated host.
 async fn run_host(
     index: usize,
     address: IpAddr,
@@ -242,15 +241,15 @@ async fn run_host(
     trace::event(&format!("n{index} started"));
     state.borrow_mut().nodes[index] = Some(Rc::clone(&node));
     loop {
-        // Read here, because a node that is asked outside its host would compare its times with the
-        // machine's.
+        // Read inside the host, because outside it the node would compare its timestamps with the
+        // real clock.
         let health = (node.handle.readiness(), node.peer_counts());
         state.borrow_mut().health[index] = Some(health);
         sleep_ms(STATUS_INTERVAL_MS).await;
     }
 }
 
-/// All callers, on one host of their own.
+/// Runs all simulated users on one host.
 async fn run_users(state: SharedRunState) -> turmoil::Result {
     let local = tokio::task::LocalSet::new();
     for _ in 0..CONCURRENT_USERS {

@@ -1,4 +1,4 @@
-//! Simulates what people and applications do, over HTTP alone, and checks the state at the end.
+//! Simulates users and services over HTTP, and checks the state at the end of a run.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,7 +18,6 @@ use crate::node::{NODES, TurmoilNode, sleep_ms};
 use crate::random;
 use crate::trace::event;
 
-/// Callers at the same time.
 pub const CONCURRENT_USERS: usize = 24;
 
 /// A session that was acknowledged.
@@ -30,7 +29,7 @@ struct Session {
     cookie: String,
 }
 
-/// A ticket that was given out.
+/// An issued service ticket.
 #[derive(Clone)]
 struct Ticket {
     id: String,
@@ -49,11 +48,10 @@ pub struct RunState {
     pub health: [Option<NodeHealth>; NODES],
     /// Whether the load continues.
     pub load_active: bool,
-    /// Whether callers ask every node for every session.
+    /// Whether the final phase has begun, in which every session is tried on every node.
     pub verifying: bool,
-    /// The index of the next such session.
+    /// The next pair of session and node to verify.
     verify_cursor: usize,
-    /// Number of callers that have finished.
     pub finished_users: usize,
     pub violations: Vec<String>,
 }
@@ -61,7 +59,7 @@ pub struct RunState {
 /// Readiness, peers that gossip believes alive, links that are up.
 type NodeHealth = (Readiness, (usize, usize));
 
-/// All nodes serve and are linked with all others.
+/// A node that is ready and linked with all others.
 const HEALTHY: NodeHealth = (Readiness::Ready, (NODES - 1, NODES - 1));
 
 pub type SharedRunState = Rc<RefCell<RunState>>;
@@ -77,7 +75,7 @@ impl RunState {
         self.sessions.get(index as usize).cloned()
     }
 
-    /// One of the last tickets, or now and then an old one.
+    /// Picks a recent ticket, or occasionally an old one.
     fn random_ticket(&self) -> Option<Ticket> {
         let total = self.tickets.len() as u64;
         let window = if random::below(10) == 0 {
@@ -104,8 +102,8 @@ impl RunState {
     }
 }
 
-/// A caller that signs in, visits, validates and signs out until the load ends, and finally asks for
-/// sessions.
+/// Logs in, visits services, validates tickets and logs out until the load ends. Then helps to
+/// verify the sessions.
 pub struct SimUser {
     client: SimHttpClient,
     state: SharedRunState,
@@ -119,7 +117,6 @@ impl SimUser {
         }
     }
 
-    /// The whole run.
     pub async fn run(mut self) {
         while self.state.borrow().load_active {
             sleep_ms(20 + random::below(200)).await;
@@ -141,7 +138,7 @@ impl SimUser {
         self.state.borrow_mut().finished_users += 1;
     }
 
-    /// The next session to ask for at the end, and the node to ask.
+    /// Returns the next session to verify, and the node to use.
     fn next_to_verify(&self) -> Option<(Session, usize)> {
         let mut state = self.state.borrow_mut();
         let next = state.verify_cursor;
@@ -150,7 +147,7 @@ impl SimUser {
         Some((session.clone(), next % NODES))
     }
 
-    /// Opens the form and fills it in as a person does; sometimes on the way to an application.
+    /// Logs in through the form, sometimes with a `service` parameter.
     async fn log_in(&mut self, node: usize) {
         let user = format!("user{}", random::below(USERS as u64));
         let target = service_url(random::below(SERVICES));
