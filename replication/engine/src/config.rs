@@ -10,120 +10,130 @@ pub type Micros = u64;
 /// One millisecond in the engine's unit of time.
 pub const MS: Micros = 1_000;
 
-/// Most bytes of all tickets together: 8 GiB.
+/// The default limit on the total size of all tickets: 8 GiB.
 pub const DEFAULT_MAX_BYTES: u64 = 8 << 30;
 
 /// The settings of an engine.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node and this process start.
+    /// This node's name and incarnation.
     pub me: Member,
     /// The zone of this node (rule 2). Default none.
     pub zone: Option<ZoneName>,
-    /// K of rule 2: the wanted number of members in a view, 1, 3 or 5. Default 3.
+    /// The target number of members in a view (K in rule 2): 1, 3 or 5. Default 3.
     pub view_size: usize,
     /// The nodes that decide who uses a TOTP code (rule 23). Default none, so that no code can be used.
     pub voters: VoterSet,
     /// Whether `voters` are in force without a stored record, for a host that has no disk. Default true.
     pub has_fixed_voters: bool,
-    /// Length of a step of TOTP codes, milliseconds. Default 30 s.
+    /// The length of a TOTP time step. Default 30 s.
     pub step_ms: u64,
-    /// How long a refresh token that was replaced still gets its successor (rule 37). Default 60 s.
+    /// How long a rotated refresh token can still be exchanged for its successor (rule 37). Default
+    /// 60 s.
     pub refresh_grace_ms: u64,
-    /// No process of this node has run before, so there are no votes on codes that it could have forgotten. Default false.
+    /// Whether this node runs for the first time, and so cannot have forgotten any votes on codes.
+    /// Default false.
     pub first_start: bool,
     /// Key of the digests of entries. The same on all nodes of the cluster, and never changed.
     pub digest_key: [u8; 32],
     /// How long a new session or a logout waits for acknowledgements (rules 15 and 16). Default 1 s.
     pub ack_timeout: Micros,
-    /// Least and greatest time for a member to store a service or proxy ticket (rule 3): 150 ms to 1 s.
+    /// Bounds of the timeout for a member to store a service or proxy ticket (rule 3): 150 ms to 1
+    /// s.
     pub store_timeout: (Micros, Micros),
-    /// Least and greatest time for a member to answer in a claim (rule 7): 30 ms to 1 s.
+    /// Bounds of the timeout for a member's vote on a claim (rule 7): 30 ms to 1 s.
     pub claim_timeout: (Micros, Micros),
-    /// Least and greatest pause before a fallback ballot (rule 7): 5 ms to 40 ms.
+    /// Bounds of the delay before a fallback ballot (rule 7): 5 ms to 40 ms.
     pub backoff: (Micros, Micros),
     /// Time limit of a whole claim (rule 7). Default 2 s.
     pub claim_deadline: Micros,
-    /// Least and greatest time for other nodes to say whether they have a ticket (rule 8): 300 ms to 1 s.
+    /// Bounds of the timeout for looking up a ticket at other nodes (rule 8): 300 ms to 1 s.
     pub find_timeout: (Micros, Micros),
-    /// Least and greatest time for other nodes to tell the last use of a session (rule 17): 200 ms to 1 s.
+    /// Bounds of the timeout for querying other nodes for a session's last use (rule 17): 200 ms to
+    /// 1 s.
     pub idle_timeout: (Micros, Micros),
-    /// How long the request that consumed a ticket gets the same answer again (rule 8). Default 5 s.
+    /// How long a retry of the request that consumed a ticket gets the same response (rule 8).
+    /// Default 5 s.
     pub replay_ms: u64,
-    /// S of rule 10: tolerance between clocks. Default 2 s.
+    /// The tolerated clock skew (S in rule 10). Default 2 s.
     pub tolerance_ms: u64,
     /// How long an idle session is kept after its idle limit (rule 17). Default 10 min.
     pub idle_grace_ms: u64,
-    /// Whether services are told of sessions that expire (rule 15b). Default no.
+    /// Whether services get a logout request when a session expires (rule 15b). Default false.
     pub logout_on_expiry: bool,
-    /// Longest life of a session in this cluster. A tombstone for a session that no node here knows is kept
+    /// The maximum session lifetime in this cluster. The tombstone of an unknown session is kept
     /// this long. Default 90 days.
     pub max_lifetime_ms: u64,
-    /// How long an empty node waits for seeds that do not answer (rule 20). Default 5 s.
+    /// How long an empty node waits for unresponsive seeds (rule 20). Default 5 s.
     pub bootstrap_wait: Micros,
-    /// An empty node starts a cluster only with a majority of so many nodes (rule 40). Default 0.
+    /// An empty node starts a cluster only with a majority of this many nodes (rule 40). Default 0.
     pub expected_nodes: usize,
-    /// Whether this process has served before, or an operator has said that the other nodes are gone. Default false.
+    /// Whether this process has served before, or an operator has confirmed that the other nodes
+    /// are gone. Default false.
     pub may_start_alone: bool,
-    /// Whether a node that finds nobody to bootstrap from waits for [`Command::Restore`](crate::Command::Restore) before
-    /// it starts. Default no.
+    /// Whether a node without a donor waits for [`Command::Restore`](crate::Command::Restore)
+    /// before it starts. Default false.
     pub wait_for_restore: bool,
     /// Time limit of a drain (rule 21). Default 15 s.
     pub drain_timeout: Micros,
-    /// How long nothing may have happened that explains a difference, before a difference counts as a
-    /// divergence (rule 19). Default 10 s.
+    /// How long after the last disturbance a difference is reported as a divergence (rule 19).
+    /// Default 10 s.
     pub quiet_period: Micros,
-    /// Newest wire version that this node uses with peers whose link has not agreed on another one. Default:
-    /// the newest there is.
+    /// The wire version for peers whose link has not negotiated one. Defaults to the current
+    /// version.
     pub wire: WireVersion,
     /// Interval of heartbeats on a link. Default 250 ms.
     pub ping_interval: Micros,
     /// How long a peer that is neither linked nor alive is remembered, with its lag. Default 24 h.
     pub forget_after: Micros,
-    /// Shortest pause before unacknowledged changes are sent again. It grows with the measured round trips
-    /// and doubles up to 2 s. Default 300 ms.
+    /// The minimum delay before unacknowledged deltas are resent. It grows with the measured round
+    /// trip, and doubles up to 2 s. Default 300 ms.
     pub resend_delay: Micros,
-    /// Shortest pause between two batches to a peer while no request waits for them. Default 10 ms.
+    /// The minimum interval between batches to a peer while no request waits for them. Default 10
+    /// ms.
     pub batch_interval: Micros,
-    /// Most changes that are kept for peers that resume. Default 65,536.
+    /// The maximum number of deltas kept for peers that resume a stream. Default 65,536.
     pub max_log_deltas: usize,
-    /// Most changes in one batch. Default 2,048, at most the wire's limit.
+    /// The maximum number of deltas per batch. Default 2,048; must not exceed the wire format's
+    /// limit.
     pub max_batch_deltas: usize,
-    /// Most bytes of entries in one message. Default 256 KiB.
+    /// The maximum size of the entries in one message. Default 256 KiB.
     pub batch_bytes: usize,
-    /// Most live sessions, and separately most live proxy-granting tickets. Beyond it, or when there are as
-    /// many tombstones, new ones of that kind are refused. Default 5,000,000.
+    /// The maximum number of live sessions, and separately of live proxy-granting tickets. New
+    /// tickets of a kind are refused at this limit, or when there are as many tombstones. Default
+    /// 5,000,000.
     pub max_entries: usize,
-    /// Most bytes of all tickets together, as estimated. Beyond the lowest value in the cluster, new sessions
-    /// are refused. Default [`DEFAULT_MAX_BYTES`].
+    /// The limit on the estimated total size of all tickets. New sessions are refused above the
+    /// lowest limit in the cluster. Default [`DEFAULT_MAX_BYTES`].
     pub max_bytes: u64,
-    /// Most service and proxy tickets. Default 1,000,000.
+    /// The maximum number of service and proxy tickets. Default 1,000,000.
     pub max_single_use: usize,
     /// How long failed logins are counted (rule 25). Default 1 h.
     pub failure_retention_ms: u64,
-    /// Most counters of failed logins. Beyond it the oldest are dropped. Default 100,000, about 11 MiB.
+    /// The maximum number of failed-login counters. The oldest are evicted first. Default 100,000,
+    /// about 11 MiB.
     pub max_failure_counters: usize,
-    /// Most operations under way at once. Default 65,536.
+    /// The maximum number of concurrent operations. Default 65,536.
     pub max_operations: usize,
 }
 
-/// The settings that a running engine takes.
+/// The settings that can change while the engine runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineTuning {
-    /// As [`Config::expected_nodes`].
+    /// See [`Config::expected_nodes`].
     pub expected_nodes: usize,
 
-    /// As [`Config::max_entries`].
+    /// See [`Config::max_entries`].
     pub max_entries: usize,
-    /// As [`Config::logout_on_expiry`].
+    /// See [`Config::logout_on_expiry`].
     pub logout_on_expiry: bool,
-    /// As [`Config::max_lifetime_ms`], which never becomes shorter in a running process: sessions that began earlier
-    /// keep their life.
+    /// See [`Config::max_lifetime_ms`]. It never decreases in a running process, because existing
+    /// sessions keep their lifetime.
     pub max_lifetime_ms: u64,
 }
 
 impl Config {
-    /// Takes changed settings.
+    /// Applies changed settings.
     pub fn tune(&mut self, tuning: EngineTuning) {
         self.expected_nodes = tuning.expected_nodes;
         self.max_entries = tuning.max_entries;
@@ -131,7 +141,7 @@ impl Config {
         self.max_lifetime_ms = self.max_lifetime_ms.max(tuning.max_lifetime_ms);
     }
 
-    /// The defaults, for one process start.
+    /// Returns the default settings for the member `me`.
     pub fn new(me: Member, digest_key: [u8; 32]) -> Self {
         Self {
             me,

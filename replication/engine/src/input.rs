@@ -1,4 +1,4 @@
-//! Everything that goes into the engine. The time comes with every call.
+//! The inputs of the engine. The current time is passed along with each.
 
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
@@ -19,7 +19,7 @@ use crate::membership::upgrade::UpgradeState;
 /// The time of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Monotonic microseconds. They started at some time before the process.
+    /// Monotonic microseconds since an arbitrary point before the process started.
     pub mono: Micros,
     /// The clock of the host, which may step.
     pub wall: WallMs,
@@ -47,9 +47,9 @@ impl std::fmt::Debug for TicketKeys {
 pub struct NewReusableTicket {
     /// The id, if it is computed from a claim (rule 12); otherwise a new one is made.
     pub id: Option<TicketId>,
-    /// Life, in milliseconds. The ticket ends no later than its root.
+    /// The lifetime. The ticket expires no later than its root.
     pub lifetime_ms: u64,
-    /// Longest pause between uses, in milliseconds; 0 for none.
+    /// The idle timeout, or 0 for none.
     pub idle_ms: u64,
     /// The root first; empty for a session.
     pub ancestors: Vec<TicketKey>,
@@ -66,7 +66,7 @@ pub struct NewReusableTicket {
 pub struct NewSingleUseTicket {
     /// Root session first, then every ancestor.
     pub ancestors: Vec<TicketKey>,
-    /// Life, in milliseconds. The ticket ends no later than its root.
+    /// The lifetime. The ticket expires no later than its root.
     pub lifetime_ms: u64,
     /// The part that depends on the kind of ticket. The session records the service that it names.
     pub payload: Payload,
@@ -79,12 +79,11 @@ pub enum Command {
     Create(Box<NewReusableTicket>),
     /// Issue a service or proxy ticket (rules 2 and 3).
     Issue(Box<NewSingleUseTicket>),
-    /// Both at once: create a session and issue its first ticket. The ticket's list of ancestors is left
-    /// empty.
+    /// Create a session and issue its first ticket. The caller leaves the ticket's ancestors empty.
     Login(Box<(NewReusableTicket, NewSingleUseTicket)>),
     /// Consume a service or proxy ticket (rules 4 to 8).
     Claim {
-        /// Which ticket.
+        /// The ticket to consume.
         key: TicketKey,
         /// The nodes that the id's tags name, if they are known.
         hints: Vec<NodeName>,
@@ -93,59 +92,61 @@ pub enum Command {
         /// The id of the request's claim.
         claim: ClaimId,
     },
-    /// Use a TOTP code or another value that nobody has issued (rule 23). The answer is that to a claim.
+    /// Consume a TOTP code or another one-time token (rule 23). The reply is the same as for
+    /// `Claim`.
     UseOnce {
-        /// Which one.
+        /// The token to consume.
         token: OneTimeToken,
-        /// Who decides.
+        /// The nodes that vote on it.
         acceptors: AcceptorSet,
         /// The id of the attempt.
         claim: ClaimId,
     },
-    /// Make the report for a voter that has restarted (rule 41).
+    /// Build the vote report for a voter that has restarted (rule 41).
     ReportVotes(NodeName),
-    /// Take the report of another voter.
+    /// Apply another voter's report.
     RecoverVotes(NodeName, Box<VoteReport>),
     /// Take a step of voter reconfiguration (rule 43).
     Voters(Box<crate::VoterInput>),
     /// An operator allows this node to become ready without its peers (rule 40).
     StartAlone,
-    /// Tell the body of a service or proxy ticket, if this node still has it. Asks nobody, and consumes nothing.
+    /// Return the body of a service or proxy ticket if this node still has it, without consuming it
+    /// or querying peers.
     Peek(TicketKey),
-    /// Tell which refresh token a service gets for the one that it shows (rule 37). If it was replaced long ago, its grant
-    /// ends, and the answer is that to `Destroy`.
+    /// Rotate a refresh token (rule 37). If the presented token was replaced long ago, its grant is
+    /// destroyed, and the reply is the same as for `Destroy`.
     Refresh {
-        /// The grant: the proxy-granting ticket that stands for it.
+        /// The proxy-granting ticket that represents the grant.
         key: TicketKey,
-        /// The number of the token that was shown.
+        /// The number of the presented token.
         presented: u64,
     },
-    /// End a ticket, and wait until the other nodes know it (rule 15).
+    /// Destroy a ticket and wait for the other nodes to acknowledge it (rule 15).
     Destroy {
-        /// Which ticket.
+        /// The ticket to destroy.
         key: TicketKey,
         /// Its kind.
         kind: TicketKind,
         /// Its hard expiry, for a tombstone that arrives before the body.
         hard_expiry: TicketTime,
-        /// Why.
+        /// The reason to record in the tombstone.
         reason: DestroyReason,
     },
     /// Ask the other nodes what they know about a reusable ticket.
     Find {
-        /// Which ticket.
+        /// The ticket to look up.
         key: TicketKey,
-        /// Whether to wait for all answers (for the last use), or only for the first body.
+        /// Whether to wait for all responses (to find the last use), or only for the first body.
         wait_for_all: bool,
     },
-    /// These services have been told of a session's end (rule 15b).
+    /// Record that logout requests were sent to these services (rule 15b).
     LogoutsSent {
         /// The session.
         key: TicketKey,
-        /// Each service, with the stamp of the use that it was told about.
+        /// Each service, with the timestamp of the use that the logout request covered.
         services: Vec<(ServiceKey, TicketTime)>,
     },
-    /// These services belong to this session, too. It replaces the session in which they were visited.
+    /// Add the visited services of a replaced session to its successor.
     AdoptServices {
         /// The session.
         key: TicketKey,
@@ -154,31 +155,32 @@ pub enum Command {
     },
     /// Record a use of this reusable ticket, so that it does not become idle (rule 17).
     Touch(TicketKey),
-    /// A login failed, and counts against these keys (rule 25).
+    /// Count a failed login against these keys (rule 25).
     RecordFailure(Vec<FailureKey>),
-    /// Forgive the failures of these keys.
+    /// Reset the failure counts of these keys.
     ClearFailures(Vec<FailureKey>),
     /// Leave service (rule 21).
     Drain,
     /// Return to service.
     Resume,
-    /// An operator says that this node is gone for good.
+    /// Remove a node that an operator has declared permanently gone.
     Remove(NodeName),
-    /// An operator says that no node will go back to an older release.
+    /// Record an operator's confirmation that no node will be rolled back.
     FinishUpgrade,
-    /// Take back entries that were kept while all nodes were stopped.
+    /// Restore entries that were saved while all nodes were stopped.
     Restore {
-        /// Some of them.
+        /// One batch of entries.
         entries: Vec<Entry>,
-        /// Whether these are the last, so that a node that waits for them starts.
+        /// Whether this is the last batch, after which a waiting node starts.
         done: bool,
     },
-    /// Report on everything.
+    /// Return the engine's status.
     Status,
 }
 
 impl Command {
-    /// Whether it is refused while too many operations are running. Failed logins must be counted even then.
+    /// Returns whether the command is refused while too many operations are running. Failed logins
+    /// must be counted even then.
     pub(super) fn is_subject_to_limit(&self) -> bool {
         !matches!(
             self,
@@ -206,20 +208,20 @@ pub struct GossipMember {
     pub member: Member,
     /// Whether the failure detector believes it alive.
     pub alive: bool,
-    /// What it says about its time. Absent before it serves, and from older releases.
+    /// Its published clock state. Absent before it serves, and for older releases.
     pub clock: Option<HostClock>,
-    /// The zone that it names, if any.
+    /// Its zone, if any.
     pub zone: Option<ZoneName>,
-    /// The newest wire version that it speaks.
+    /// The newest wire version that it supports.
     pub wire: Option<u16>,
-    /// How far it says that the upgrade has come.
+    /// The upgrade state that it announces.
     pub upgrade: UpgradeState,
 }
 
-/// Everything that goes into the engine.
+/// An input to the engine.
 #[derive(Debug)]
 pub enum Input {
-    /// A command from a request on this node. The answer has the same number.
+    /// A command from a request on this node, with an id that the reply repeats.
     Command(u64, Command),
     /// From a peer, authenticated as this member.
     Message(Member, PeerMessage),
@@ -233,9 +235,9 @@ pub enum Input {
     Violation(Member, &'static str),
     /// All members that gossip knows, except this node.
     Gossip(Vec<GossipMember>),
-    /// Another node says that its operator has removed this member.
+    /// Another node reports that an operator has removed this member.
     Removed(Member),
-    /// News about the configured seeds.
+    /// The current state of the configured seeds.
     Seeds(SeedStatus),
     /// The notices of all peers that gossip believes alive.
     Notices(Vec<(NodeName, NodeNotice)>),

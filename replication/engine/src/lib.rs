@@ -96,17 +96,17 @@ use tickets::login::PartialLogins;
 use tickets::logout_delivery::LogoutOwners;
 use timers::Timer;
 
-/// If there was no input for this long, the whole process was stopped: a running driver gives one at least
-/// every quarter of a second.
+/// A gap this long between inputs means that the process was suspended. A running driver supplies
+/// an input at least every 250 ms.
 pub const PAUSE_THRESHOLD: Micros = 1_500 * MS;
 
-/// One node's replication.
+/// The replication state machine of one node.
 pub struct Engine {
     config: Config,
     now: Now,
     clock: TicketClock,
     wall_clock: WallClock,
-    /// When this process took the ticket time.
+    /// When this process acquired the ticket time.
     clock_acquired_at: TicketTime,
     store: Arc<TicketStore>,
     indexed: IndexedStore,
@@ -121,7 +121,7 @@ pub struct Engine {
     seeds: SeedStatus,
     /// When a slow DNS look-up of the seeds ended; 0 if there was none.
     seeds_resolved_at: Micros,
-    /// The notices of the peers that gossip believes alive.
+    /// The notices of the peers that gossip considers alive.
     notices: BTreeMap<NodeName, NodeNotice>,
     notice: Option<NodeNotice>,
     reachability: Reachability,
@@ -140,7 +140,8 @@ pub struct Engine {
     timers: timers::TimerQueue,
     /// When the latest [`Timer::Pace`] is due.
     paced_until: Micros,
-    /// What peers are told with the next message, or after a while.
+    /// Messages that wait to be sent along with the next message to their peer, or at the next
+    /// housekeeping.
     piggyback: PiggybackQueue,
     bootstrap: Bootstrap,
     donor: Donor,
@@ -149,11 +150,12 @@ pub struct Engine {
     lost_streams: LostStreams,
     rounds: DigestRounds,
     failure_gossip: FailureGossip,
-    /// Since when nothing has happened that explains a difference.
+    /// The time of the last disturbance that could explain a difference between nodes.
     quiet_since: Micros,
-    /// The stamp of the latest heartbeat.
+    /// The timestamp of the latest heartbeat.
     pinged_at: Micros,
-    /// The earliest time for the next comparison with a neighbour of a node that cannot be reached.
+    /// The earliest time for the next comparison that fetches an unreachable node's changes through
+    /// another peer.
     next_indirect_repair: Micros,
     outputs: VecDeque<Output>,
 }
@@ -164,7 +166,8 @@ impl std::fmt::Debug for Engine {
     }
 }
 
-/// The store may live longer than the engine, so the service and proxy tickets must not stay in its counts.
+/// The store may outlive the engine, so the service and proxy tickets are subtracted from its
+/// gauges.
 impl Drop for Engine {
     fn drop(&mut self) {
         for (kind, bytes) in self.single_use.body_sizes() {
@@ -174,10 +177,11 @@ impl Drop for Engine {
 }
 
 impl Engine {
-    /// The engine of a node that has just started and knows only what is in the store.
+    /// Creates the engine of a node that has just started. Its only state is the content of the
+    /// store.
     ///
-    /// `seed` must be new for every process start. `silent_seeds` is the number of configured seeds that have
-    /// not answered yet.
+    /// `seed` must be new for every process start. `silent_seeds` is the number of configured seeds
+    /// that have not responded yet.
     pub fn new(
         config: Config,
         keys: TicketKeys,
@@ -245,7 +249,8 @@ impl Engine {
         engine
     }
 
-    /// An earlier incarnation in this process may have left tickets, and the state of the upgrade.
+    /// Picks up the tickets and the upgrade state that an earlier incarnation in this process may
+    /// have left.
     fn adopt_store(&mut self) {
         self.indexed.rebuild();
         let upgrade = self.store.upgrade();
@@ -285,7 +290,8 @@ impl Engine {
         }
     }
 
-    /// The next output, if any. Messages that gather for peers come when there is nothing else.
+    /// Returns the next output, if any. Batched stream messages are flushed when no other output is
+    /// left.
     pub fn poll(&mut self) -> Option<Output> {
         if self.outputs.is_empty() {
             self.flush_stream();
@@ -293,7 +299,8 @@ impl Engine {
         self.poll_without_flush()
     }
 
-    /// The next output, if any, while more inputs follow at once. Messages for peers go on gathering.
+    /// Returns the next output without flushing batched stream messages. Use it when more inputs
+    /// follow immediately.
     pub fn poll_without_flush(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -303,8 +310,9 @@ impl Engine {
         self.timers.next_deadline()
     }
 
-    /// How many service and proxy tickets are being issued and consumed here. 0 while a session or a logout
-    /// waits for acknowledgements, which must not be delayed, and while this node leaves.
+    /// Returns the number of service and proxy tickets being issued or claimed here. Returns 0
+    /// while the node is draining, or while a login or logout waits for acknowledgments, which must
+    /// not be delayed.
     pub fn tickets_in_flight(&self) -> usize {
         if self.stream.is_awaited(0) || self.is_draining() {
             return 0;
@@ -312,7 +320,6 @@ impl Engine {
         self.issues.len() + self.claims.len()
     }
 
-    /// Number of operations under way.
     fn pending_operations(&self) -> usize {
         let waiting = self.ack_waits.len() + self.finds.len();
         self.issues.len()
@@ -489,7 +496,7 @@ impl Engine {
             PeerMessage::CompareRequest { rpc, digests } => {
                 self.on_compare_request(from, rpc, digests)
             }
-            // This node no longer sends the question.
+            // This node never sends a `CompareRequest`.
             PeerMessage::CompareReply { .. } => {}
             PeerMessage::EntriesRequest { rpc, keys } => self.on_entries_request(from, rpc, &keys),
             PeerMessage::Entries {
@@ -509,7 +516,8 @@ impl Engine {
         }
     }
 
-    /// Inquiries, comparisons and digest rounds ask with the same message.
+    /// Routes a reply to a position query, a comparison or a digest round, which all use the same
+    /// message.
     fn on_round_reply(
         &mut self,
         from: &Member,
@@ -541,7 +549,7 @@ impl Engine {
             Timer::ResumeRound => self.resume_round(),
             Timer::Expiry => self.expire(),
             Timer::Resend(node, seq) => self.resend(&node, seq),
-            // What is due is sent when the outputs are read.
+            // Pending deltas are sent when the outputs are polled.
             Timer::Pace => {}
             Timer::Bootstrap => self.on_bootstrap_timer(),
             Timer::Drain => self.drain_step(),

@@ -1,9 +1,9 @@
-//! Operations that wait for answers, separately for each kind. Their messages and timers carry their number.
+//! Tables of operations that wait for responses. Messages and timers refer to an operation by its
+//! id.
 
 use std::collections::BTreeMap;
 
-/// Makes the numbers of operations. They start at a random one, so that no answer for an earlier incarnation
-/// fits.
+/// Ids start at a random value, so that responses to an earlier incarnation match no operation.
 pub(super) struct OpIdGenerator(u64);
 
 impl OpIdGenerator {
@@ -39,7 +39,6 @@ impl<O> PendingOps<O> {
         self.0.remove(&id)
     }
 
-    /// Removes and returns an operation if `is_it` accepts it.
     pub(super) fn remove_if(&mut self, id: u64, matches: impl FnOnce(&O) -> bool) -> Option<O> {
         let matches = self.0.get(&id).is_some_and(matches);
         matches.then(|| self.remove(id)).flatten()

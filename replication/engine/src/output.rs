@@ -1,4 +1,4 @@
-//! Everything that comes out of the engine: what the driver must do.
+//! The outputs of the engine, which the driver acts on.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub struct Created {
     pub body: Arc<TicketBody>,
     /// How many peers have it.
     pub acked: usize,
-    /// How many peers should have it but have not confirmed it in time. They get it when they answer again.
+    /// The number of peers that did not acknowledge it in time. They receive it when they recover.
     pub missing: usize,
 }
 
@@ -32,7 +32,7 @@ pub struct Issued {
     pub body: Arc<TicketBody>,
 }
 
-/// Why nothing was created or issued.
+/// Why a ticket could not be created or issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CreateTicketError {
     /// This node is not ready, or is fenced.
@@ -57,7 +57,7 @@ pub enum CreateTicketError {
 pub enum ClaimOutcome {
     /// This request consumed the ticket.
     Won(Arc<TicketBody>),
-    /// The same request had already consumed the ticket, and gets its answer again (rule 8).
+    /// The same request has already consumed the ticket, and gets the same response (rule 8).
     Replayed(Arc<TicketBody>),
     /// Another request consumed it.
     Lost,
@@ -67,16 +67,16 @@ pub enum ClaimOutcome {
     Expired,
     /// No node knows the ticket.
     Unknown,
-    /// The ticket cannot be decided now. The answer is 503.
+    /// The claim cannot be decided now. The response is HTTP 503.
     NoQuorum,
 }
 
-/// How a destruction ended.
+/// The result of destroying a ticket.
 #[derive(Debug, Clone, Default)]
 pub struct Destroyed {
     /// The visited services: everything that any acknowledging node knew.
     pub services: Vec<(ServiceKey, ServiceUse)>,
-    /// How many peers know it.
+    /// The number of peers that acknowledged it.
     pub acked: usize,
     /// How many nodes have not confirmed it in time, dead members and silent seeds included.
     pub missing: usize,
@@ -84,31 +84,32 @@ pub struct Destroyed {
     pub already: bool,
 }
 
-/// Which refresh token follows the one that was shown.
+/// The result of presenting a refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenRotation {
-    /// That with this number. It may be the same.
+    /// The number of the token to issue. It may equal the presented one.
     Next(u64),
-    /// None: the grant has ended.
+    /// The grant has ended.
     Ended,
 }
 
 /// One peer as the engine sees it.
 #[derive(Debug, Clone)]
 pub struct PeerStatus {
-    /// Name.
+    /// The peer's name.
     pub node: NodeName,
     /// Incarnation of the link, or of gossip when there is no link.
     pub member: Option<Member>,
     /// Whether the link works.
     pub link: bool,
-    /// Whether it has been heard on the link lately.
+    /// Whether a message from it arrived recently.
     pub reached: bool,
-    /// Whether gossip believes it alive; `None` if gossip has not met it.
+    /// Whether gossip considers it alive, or `None` if gossip has not seen it.
     pub alive: Option<bool>,
-    /// Whether it is there: alive for gossip, or linked and not declared dead since its last answer.
+    /// Whether it is alive according to gossip, or linked and not declared dead since its last
+    /// pong.
     pub present: bool,
-    /// The zone that it names, if any.
+    /// Its zone, if any.
     pub zone: Option<ZoneName>,
     /// The phase that it reports.
     pub phase: Option<Phase>,
@@ -148,11 +149,11 @@ pub struct BootstrapStatus {
     pub remaining: Option<u64>,
     /// Whether the bootstrap has finished.
     pub done: bool,
-    /// Why it will not finish by a timeout.
+    /// What blocks the bootstrap, if anything.
     pub blocked: Option<StartBlocked>,
 }
 
-/// Everything about one node.
+/// The status of a node and its peers.
 #[derive(Debug, Clone)]
 pub struct EngineStatus {
     /// This node.
@@ -163,9 +164,9 @@ pub struct EngineStatus {
     pub phase: Phase,
     /// Newest wire version that it speaks.
     pub wire: WireVersion,
-    /// Whether its ticket time can be trusted.
+    /// Whether the host's clock agrees with the other hosts.
     pub clock_ok: bool,
-    /// This host's clock minus what most hosts show, milliseconds.
+    /// How far this host's clock is ahead of the majority.
     pub clock_offset_ms: i64,
     /// Highest sequence of its own stream.
     pub head: u64,
@@ -177,84 +178,84 @@ pub struct EngineStatus {
     pub bootstrap: BootstrapStatus,
     /// Single-use tickets held.
     pub single_use_tickets: usize,
-    /// Operations under way.
+    /// The number of pending operations.
     pub operations: usize,
-    /// Whether it was told to exit (rule 1).
+    /// Whether it was fenced and must exit (rule 1).
     pub fenced: bool,
-    /// How far the upgrade of the cluster has come.
+    /// The upgrade state of the cluster.
     pub upgrade: UpgradeState,
-    /// How long this node does not vote on TOTP codes yet; `None` if it is no voter.
+    /// The time until this node votes on TOTP codes, or `None` if it is not a voter.
     pub voting_delay_ms: Option<u64>,
     /// The voters whose reports it wants (rule 41).
     pub wanted_reports: Vec<NodeName>,
-    /// What it reaches.
+    /// Which parts of the cluster it reaches.
     pub reachability: Reachability,
     /// The size of the ticket store at which logins are refused, bytes.
     pub max_bytes: u64,
 }
 
-/// An answer to a command.
+/// The reply to a command.
 #[derive(Debug)]
 pub enum Reply {
-    /// To `Create`.
+    /// The result of `Create`.
     Created(Result<Created, CreateTicketError>),
-    /// To `Issue`.
+    /// The result of `Issue`.
     Issued(Result<Issued, CreateTicketError>),
-    /// To `SignIn`: the session, and the result for its first ticket.
+    /// The result of `Login`: the session and its first ticket.
     SignedIn(Result<(Created, Result<Issued, CreateTicketError>), CreateTicketError>),
-    /// To `Claim`.
+    /// The result of `Claim` or `UseOnce`.
     Claimed(ClaimOutcome),
-    /// To `Refresh`, unless the token was replaced long ago.
+    /// The result of `Refresh`, unless the token was replaced long ago.
     Refreshed(TokenRotation),
-    /// To `Recall`.
+    /// The result of `Peek`.
     Peeked(Option<Arc<TicketBody>>),
-    /// To `Destroy`.
+    /// The result of `Destroy`.
     Destroyed(Destroyed),
-    /// To `Find`. What the node learned is in the store.
+    /// The result of `Find`. The state received from peers is now in the store.
     Found {
-        /// Some node had it.
+        /// Whether any node had the ticket.
         known: bool,
         /// Whether every node that is believed alive has answered.
         complete: bool,
         /// How many dead members and silent seeds were not asked. They may be behind a partition.
         absent: usize,
     },
-    /// To `ReportVotes`; `None` if there is no report yet.
+    /// The result of `ReportVotes`, or `None` if no report is available yet.
     VoteReport(Option<Box<VoteReport>>),
-    /// To `Voters`: the record to store, and what to do then.
+    /// The result of `Voters`: the record to store, and the action to perform afterwards.
     Voters(Box<(VoterRecord, crate::VoterAction)>),
-    /// To `Status`.
+    /// The result of `Status`.
     Status(Box<EngineStatus>),
-    /// To `Remove`.
+    /// The result of `Remove`.
     Removal(MemberRemoval),
-    /// To `FinishUpgrade`. It is finished, unless `behind` names any node.
+    /// The result of `FinishUpgrade`. The upgrade is finished if `behind` is empty.
     Upgrade {
         /// Nodes with an older release, or limited to an older wire version.
         behind: Vec<NodeName>,
     },
-    /// To all other commands.
+    /// The result of all other commands.
     Done,
-    /// Too many operations are under way.
+    /// Too many operations are pending.
     Busy,
 }
 
 /// The result of removing a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MemberRemoval {
-    /// It is forgotten here, and the other nodes will be told.
+    /// The node is removed here, and the removal will spread to the other nodes.
     Done(Member),
-    /// It is there, or its link still is, as for some seconds after a process has died.
+    /// The node is alive or still linked. A link outlasts its process by a few seconds.
     StillPresent,
-    /// It is this node itself.
+    /// A node cannot remove itself.
     LocalNode,
     /// No such node is known.
     Unknown,
 }
 
-/// Something that happened, for logs and for other parts of the node.
+/// An event for the log and for other parts of the node.
 #[derive(Debug, Clone)]
 pub enum EngineEvent {
-    /// The process had stood still for a while. It must meet the other nodes again before it serves.
+    /// The process was suspended. It must catch up with its peers before it serves.
     Paused {
         /// Time between two inputs, microseconds.
         silence: Micros,
@@ -263,17 +264,17 @@ pub enum EngineEvent {
     Phase(Phase),
     /// Progress of the bootstrap, once a second.
     BootstrapProgress(BootstrapStatus),
-    /// The node will not become ready by a timeout.
+    /// The node is blocked from becoming ready.
     StartBlocked(StartBlocked),
     /// Empty nodes start a cluster, although an expected node was not reached (rule 40).
     StartsWithoutNodes,
     /// Gossip this to the peers.
     Notice(NodeNotice),
-    /// What the node reaches has changed.
+    /// The node's reachability has changed.
     Reachability(Reachability),
     /// The bootstrap has finished.
     Bootstrapped(BootstrapStatus),
-    /// How far the upgrade of the cluster has come, when this changes.
+    /// The upgrade state has changed.
     Upgrade(UpgradeState),
     /// The drain has finished: the process may exit.
     Drained,
@@ -283,13 +284,13 @@ pub enum EngineEvent {
     Removed {
         /// The node.
         member: Member,
-        /// Whether the operator did so on this node, which then tells the others.
+        /// Whether the removal was made on this node, which then announces it.
         is_local: bool,
     },
     /// Two different claims of one ticket were reported as decided. This must never happen.
     DecidedConflict(TicketKey),
-    /// This node must tell these services that their session has ended, because the node that took the
-    /// logout is gone (rule 15b).
+    /// This node must send the logout requests for a session, because it expired or its logout
+    /// owner is gone (rule 15b).
     DeliverLogout {
         /// The session.
         entry: Box<Entry>,
@@ -301,68 +302,69 @@ pub enum EngineEvent {
         /// How many peers are missing.
         missing: usize,
     },
-    /// Another ticket time wins, because more nodes have it or it has lasted longer. This engine must start
-    /// again with it.
+    /// Another ticket time takes precedence, because it has more nodes or is older. The engine must
+    /// restart and adopt it.
     ClockOverruled,
-    /// Dates have followed the clocks of most hosts, or this host's clock differs from them.
+    /// Wall time stepped to follow the majority of the hosts, or this host's clock differs from
+    /// them.
     ClockStep {
         /// Milliseconds; positive if the clock went ahead.
         by_ms: i64,
-        /// Whether dates follow it.
+        /// Whether wall time followed the step.
         adopted: bool,
     },
     /// A peer acknowledged deltas.
     Acknowledged {
-        /// Who.
+        /// The acknowledging peer.
         peer: NodeName,
         /// Age of each of these deltas, microseconds.
         ages: Vec<Micros>,
     },
-    /// A peer said something that no correct node says. It was refused.
+    /// A message was rejected as a protocol violation.
     Refused {
-        /// Who.
+        /// The sender.
         peer: Member,
-        /// What.
+        /// The kind of violation.
         violation: ProtocolViolation,
     },
-    /// From now on a peer is ignored, and told to exit.
+    /// A peer was fenced: it is ignored from now on, and ordered to exit.
     FencedPeer {
-        /// Who.
+        /// The fenced peer.
         peer: Member,
         /// The violation that led to this.
         violation: ProtocolViolation,
     },
-    /// Tickets of a peer differed, and nothing explains it (rule 19). They are being joined.
+    /// Tickets differed from a peer's without explanation (rule 19). They are being repaired.
     Diverged {
         /// The peer.
         peer: Member,
-        /// How many.
+        /// The number of differing tickets.
         entries: u64,
         /// One of them.
         first: TicketKey,
     },
     /// The maintained digests of a shard did not match the store. This must never happen.
     DigestsRebuilt {
-        /// Which.
+        /// The affected shard.
         shard: u8,
     },
     /// A repair with a peer has ended.
     Repaired {
-        /// With whom.
+        /// The peer.
         peer: Member,
-        /// Entries taken in.
+        /// The number of entries received.
         received: u64,
-        /// Entries given.
+        /// The number of entries sent.
         sent: u64,
     },
 }
 
-/// Everything that comes out of the engine.
+/// An action that the driver must perform.
 #[derive(Debug)]
 pub enum Output {
-    /// Send this message to this member. It may get lost; the engine repeats what matters.
+    /// Send a message to a member. Delivery may be unreliable; the engine retries where necessary.
     Send(Member, PeerMessage),
-    /// Answer the command with this number.
+    /// Complete the command with this id.
     Reply(u64, Reply),
     /// Report an event.
     Event(EngineEvent),

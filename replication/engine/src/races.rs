@@ -1,9 +1,9 @@
-//! Tests what threads can see of each other, with many schedules that shuttle chooses.
+//! Concurrency tests, run under many thread schedules chosen by shuttle.
 //!
-//! Request handlers read the store and the phase of the node while the thread of the event loop changes both.
-//! On that thread, the engine also decides service and proxy tickets, one command after the other. Each test
-//! has a mutant that does the same in two steps: first look, then act. A run fails if shuttle does not find
-//! every mutant. `make races` runs these tests; a fixed seed determines the schedules.
+//! Request handlers read the store and the node's phase while the event loop changes both. On the
+//! event loop's thread, the engine also decides claims, one command at a time. Each test has a
+//! check-then-act mutant, and fails unless shuttle catches it. `make races` runs these tests with a
+//! fixed seed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::{
 const SCHEDULES: usize = 3_000;
 const KEY: TicketKey = TicketKey([5; 16]);
 
-/// Runs a scene with random schedules, and with some that switch threads rarely but at bad moments. Returns
-/// after how many schedules it failed; `None` if all passed.
+/// Runs a scenario under random and PCT schedules. Returns the number of the first failing
+/// schedule, if any.
 fn first_failure(scenario: impl Fn() + Send + Sync + 'static) -> Option<usize> {
     let runs = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&runs);
@@ -50,7 +50,6 @@ fn assert_passes(scenario: impl Fn() + Send + Sync + 'static) {
     assert_eq!(first_failure(scenario), None, "fails at this schedule");
 }
 
-/// Checks that a mutant is found.
 fn assert_mutant_killed(mutant: &str, scenario: impl Fn() + Send + Sync + 'static) {
     let after = first_failure(scenario);
     let after = after.unwrap_or_else(|| panic!("the mutant `{mutant}` survived"));
@@ -133,7 +132,7 @@ fn concurrent_joins_lose_no_update() {
     });
 }
 
-/// Several threads end one session. Exactly one of them must learn that it did.
+/// Several threads destroy one session. Exactly one must see that it was first.
 fn concurrent_destroys(try_destroy: fn(&TicketStore) -> bool) {
     let store = Arc::new(TicketStore::new([1; 32]));
     store.join(&use_delta(1));
@@ -160,8 +159,8 @@ fn exactly_one_thread_destroys_session() {
     });
 }
 
-/// An entry is due for deletion, and just then a change by a peer moves its end. The entry must stay, and
-/// must be looked at again later.
+/// A peer's delta extends an entry just as it is due for deletion. The entry must survive and
+/// remain scheduled for expiry.
 fn late_extension(try_remove: fn(&TicketStore) -> bool) {
     const NOW: u64 = 5_000;
     let store = Arc::new(TicketStore::new([1; 32]));
@@ -205,7 +204,7 @@ fn entry_extended_during_removal_is_kept() {
     });
 }
 
-/// The node is never both ready and serving. No reader may see it so.
+/// The writer never sets `Ready` together with `serving`, so no reader may see that combination.
 fn concurrent_state_updates(read: fn(&AtomicServingState) -> ServingState) {
     let shared = Arc::new(AtomicServingState::new(0));
     let state = |phase, serving, updated_at| ServingState {
@@ -344,7 +343,8 @@ fn issue_ticket(node: &mut SingleNode) -> TicketId {
 
 type Job = (Command, SyncSender<Reply>);
 
-/// Three requests claim one ticket through the queue. `valid` is the answer that each of them gives.
+/// Three requests claim one ticket through the queue. `is_valid` decides whether a request accepts
+/// the ticket.
 fn concurrent_claims(
     is_valid: fn(&shuttle::sync::Mutex<Vec<TicketKey>>, TicketKey, &Reply) -> bool,
 ) {

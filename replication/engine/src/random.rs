@@ -1,5 +1,5 @@
-//! The random numbers of the engine. The same seed gives the same run. BLAKE3 makes them in extendable-output
-//! mode.
+//! The engine's random number generator: BLAKE3 in extendable-output mode. The same seed gives the
+//! same run.
 
 use crate::config::Micros;
 

@@ -44,7 +44,7 @@ counters! {
     buckets_listed,
     /// Tickets that still differed at the recheck of a digest round.
     round_repairs,
-    /// Digest rounds that finished their first look.
+    /// Digest rounds that finished their scan.
     rounds,
     /// Tickets that differed from those of a peer without an explanation. Must stay 0.
     diverged,
@@ -64,9 +64,9 @@ counters! {
     ring_overrun,
     /// Steps of the host's clock that were ignored.
     clock_steps_ignored,
-    /// How often the whole process had stood still.
+    /// How often the process was suspended.
     pauses,
-    /// Commands refused because too many were under way.
+    /// Commands refused because too many operations were pending.
     busy,
     /// Deltas sent, over all peers.
     deltas_sent,

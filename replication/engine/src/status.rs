@@ -20,7 +20,7 @@ impl Engine {
         self.stream.head()
     }
 
-    /// Everything about this node and its peers.
+    /// Returns the status of this node and its peers.
     pub fn status(&self) -> EngineStatus {
         let head = self.stream.head();
         let mono = self.now.mono;
@@ -37,7 +37,8 @@ impl Engine {
             present: peer.appears_present(),
             zone: peer.zone.clone(),
             phase: peer.phase,
-            // A node that bootstraps gets old changes from others. Its lag counts only when it is ready.
+            // A bootstrapping node fetches old changes from donors, so its lag is reported only
+            // once it is ready.
             lag: peer
                 .behind_since()
                 .filter(|_| !is_bootstrapping(peer.phase))
@@ -81,7 +82,7 @@ impl Engine {
     /// The clock of a peer's host minus this one's.
     fn host_offset(&self, peer: &Peer) -> Option<i64> {
         let offset = self.clock.offset(&peer.member.node)?;
-        // An older release says nothing about its host's clock. Use its ticket time instead.
+        // Older releases do not publish their host's clock. Use their ticket time instead.
         let difference = |clock: HostClock| clock.ahead_ms - self.wall_clock.host_offset();
         Some(offset + peer.clock.map_or(0, difference))
     }

@@ -13,26 +13,25 @@ use crate::config::Micros;
 /// Why the engine wakes up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// The time for the members of a view to store a ticket is over. With the number of the issue and its
-    /// attempt.
+    /// Timeout for a view to store a ticket, with the operation id and the attempt.
     Issue(u64, u32),
-    /// The time for a step of a claim is over. With the number of the claim and the step.
+    /// Timeout for a step of a claim, with the operation id and the step.
     Claim(u64, u32),
-    /// The time for acknowledgements is over.
+    /// Timeout for acknowledgments.
     Acks(u64),
-    /// The time for answers to a `Find` is over.
+    /// Timeout for the responses to a `Find`.
     Find(u64),
-    /// The time for an answer in a comparison is over.
+    /// Timeout for a step of a comparison.
     Compare(u64),
     /// A comparison has waited for the changes in flight.
     ResumeComparison(u64),
-    /// Peers were lost, and the others must be asked about them.
+    /// Query the peers for their positions in newly lost streams.
     QueryPositions,
-    /// Their answers may be out of date.
+    /// Repeat that query, since the positions may have advanced.
     RequeryPositions,
-    /// The time for an answer to that is over.
+    /// Timeout for a position query.
     PositionQuery(u64),
-    /// The time for a donor to send a part of a shard is over.
+    /// Timeout for a donor to send a part of a shard.
     ShardPart(u64),
     /// Heartbeats and clock.
     Housekeeping,
@@ -42,13 +41,13 @@ pub(super) enum Timer {
     ResumeRound,
     /// Tickets may have expired.
     Expiry,
-    /// This peer may not have acknowledged a batch. With the last sequence of that batch.
+    /// Retransmission timeout for a peer, with the last sequence number of the batch.
     Resend(NodeName, u64),
     /// Changes that no request waits for are due.
     Pace,
-    /// This node bootstraps.
+    /// Check the progress of the bootstrap.
     Bootstrap,
-    /// This node drains.
+    /// Check whether the drain is complete.
     Drain,
 }
 

@@ -1,7 +1,8 @@
 //! Compares the tickets of two nodes and repairs differences (rule 19).
 //!
-//! The digests lead to exactly those entries that differ, so every missing entry is found. Entries go both
-//! ways in messages of limited size before the comparison goes on.
+//! The digests identify exactly the entries that differ, so every missing entry is found. These
+//! entries are exchanged in both directions, in messages of bounded size, before the descent
+//! continues.
 
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
@@ -16,13 +17,13 @@ use crate::membership::peers::{GossipLiveness, Peer};
 use crate::timers::Timer;
 use crate::{Engine, EngineEvent, MS, stats};
 
-/// How long to wait for an answer before the comparison is given up.
+/// How long to wait for a response before abandoning the comparison.
 const STEP_TIMEOUT: Micros = 3_000 * MS;
 
-/// Pause between two comparisons with neighbours of a node that cannot be reached.
+/// The interval between comparisons with other peers while a live node is unreachable.
 const INDIRECT_REPAIR_INTERVAL: Micros = 1_000 * MS;
 
-/// Most entries that one message asks for.
+/// The maximum number of entries per message.
 const ENTRIES_PER_STEP: usize = 512;
 
 /// A comparison with one peer.
@@ -35,9 +36,11 @@ pub(crate) struct CompareOp {
     sent: u64,
     /// The gap in this node's stream that the comparison closes.
     outbound_gap: Option<u64>,
-    /// How many gaps the peer's stream had left when the comparison began. It closes them.
+    /// The number of gaps seen in the peer's stream when the comparison began. The comparison
+    /// closes them.
     inbound_gaps: u64,
-    /// How far the peer had the streams of lost members, if the comparison is only for them (rule 27).
+    /// The peer's positions in the streams of lost members. Set if the comparison only catches up
+    /// on these streams (rule 27).
     peer_positions: Option<LostPositions>,
 }
 
@@ -56,7 +59,7 @@ impl CompareOp {
         }
     }
 
-    /// Notes that these entries must be fetched, sent, or both.
+    /// Queues each entry to be fetched, sent, or both.
     fn queue_differences(&mut self, differences: Vec<DigestMismatch>) {
         for difference in differences {
             if difference.remote != 0 {
@@ -70,8 +73,8 @@ impl CompareOp {
 }
 
 impl Engine {
-    /// Compares with every peer, now or as soon as it can be reached: after the bootstrap, or the loss of a stream
-    /// with an open gap.
+    /// Schedules a comparison with every peer. Needed after the bootstrap, and after losing a
+    /// stream that had an open gap.
     pub(crate) fn repair_with_all(&mut self) {
         self.record_disturbance();
         let peers: Vec<Member> = self.peers.iter().map(|peer| peer.member.clone()).collect();
@@ -80,8 +83,8 @@ impl Engine {
         }
     }
 
-    /// While a living node cannot be reached from here, its changes do not arrive. This node then compares
-    /// itself with one neighbour a second instead.
+    /// Compares with one random peer per second while a live node is unreachable, since that node's
+    /// deltas do not arrive directly.
     pub(crate) fn repair_indirectly(&mut self) {
         let is_cut_off = |peer: &Peer| {
             peer.gossip == GossipLiveness::Alive
@@ -105,9 +108,11 @@ impl Engine {
         }
     }
 
-    /// Compares with this peer now, or as soon as it can be reached and serves. A comparison under way may
-    /// have passed the missing entry already, so another one follows. A peer that bootstraps is left out:
-    /// it fetches everything at its own pace and compares itself before it is ready (rule 20).
+    /// Compares with this peer as soon as it is reachable and serving.
+    ///
+    /// A running comparison may already have passed the missing entry, so another one follows it. A
+    /// bootstrapping peer is skipped: it fetches everything at its own pace and runs its own
+    /// comparison before it becomes ready (rule 20).
     pub(crate) fn repair_with(&mut self, peer: &Member) {
         self.record_disturbance();
         if let Some(peer) = self.peers.by_member_mut(peer) {
@@ -123,8 +128,9 @@ impl Engine {
         }
     }
 
-    /// Sends a peer the changes that its stream has skipped. The peer compares itself too, but does not
-    /// report what it has. Only a comparison by this node shows that the gap is closed (rule 18).
+    /// Sends a peer the changes that the stream to it has skipped. The peer also runs a comparison,
+    /// but does not report the result, so only this node's comparison proves that the gap is closed
+    /// (rule 18).
     pub(crate) fn repair_gap(&mut self, peer: &Member) {
         let has_gap = |state: &Peer| state.out.gap.is_some() && state.is_serving();
         if self.peers.by_member(peer).is_some_and(has_gap) {
@@ -132,7 +138,7 @@ impl Engine {
         }
     }
 
-    /// A comparison has ended. It closes the gaps that were open when it started.
+    /// Closes the gaps that were open when the finished comparison started.
     fn close_gaps(&mut self, op: &CompareOp) {
         if let Some(peer) = self.peers.by_member_mut(&op.descent.peer) {
             peer.out
@@ -142,7 +148,7 @@ impl Engine {
         }
     }
 
-    /// Starts a comparison with this peer, unless one is under way.
+    /// Starts a comparison with this peer, unless one is running.
     pub(crate) fn compare_with(&mut self, peer: &Member) {
         if self.is_comparing(peer) {
             return;
@@ -151,9 +157,8 @@ impl Engine {
             peer.repair_due = false;
             peer.out.gap.map(|gap| gap.number)
         });
-        // What a gap has skipped, or what a bootstrapping node lacks, may be in any bucket. So nothing is left out
-        // here. If the clocks differ, some tickets that one of them calls ended are sent in vain, and
-        // refused.
+        // After a gap or during the bootstrap, entries may be missing from any bucket, so none is
+        // skipped. With clock skew, some tickets are sent that the receiver rejects as expired.
         let exhaustive = gap.is_some() || !self.bootstrap.is_done();
         let first_bucket = if exhaustive {
             self.hash_tree().cutoff().bucket()
@@ -169,7 +174,7 @@ impl Engine {
         self.start_comparison(op);
     }
 
-    /// Fetches what a peer has more of the streams of lost members (rule 27).
+    /// Catches up with a peer that is ahead in the streams of lost members (rule 27).
     pub(crate) fn catch_up_with(&mut self, peer: &Member, positions: LostPositions) {
         let mut op = CompareOp::new(Descent::deferred(
             peer.clone(),
@@ -179,7 +184,7 @@ impl Engine {
         self.start_comparison(op);
     }
 
-    /// Whether such a comparison is under way with a peer that still answers.
+    /// Returns whether a catch-up with a responsive peer is running.
     pub(crate) fn is_catching_up(&self) -> bool {
         let is_responsive = |peer: &Peer| peer.is_reachable() && !peer.suspect;
         self.comparisons.iter().any(|(_, op)| {
@@ -197,8 +202,8 @@ impl Engine {
         self.request_digests(op, request);
     }
 
-    /// Exchanges the entries that a digest round found to differ. Does nothing while a comparison with this
-    /// peer is under way, which finds them too.
+    /// Exchanges the entries that a digest round found to differ. Does nothing if a comparison with
+    /// this peer is running, since it finds them too.
     pub(crate) fn repair_entries(
         &mut self,
         peer: &Member,
@@ -213,19 +218,19 @@ impl Engine {
         }
     }
 
-    /// Whether the maintained digests match the store. Searches the whole store, so use it only in tests.
+    /// Returns whether the incremental digests match the store. Scans the whole store, so use it
+    /// only in tests.
     pub fn verify_digests(&self) -> bool {
         self.indexed.verify_digests()
     }
 
-    /// Whether a comparison with this peer is under way.
+    /// Returns whether a comparison with this peer is running.
     pub fn is_comparing(&self, peer: &Member) -> bool {
         self.comparisons
             .iter()
             .any(|(_, op)| op.descent.peer == *peer)
     }
 
-    /// Whether any comparison is under way.
     pub(crate) fn has_comparisons(&self) -> bool {
         self.comparisons.len() > 0
     }
@@ -242,8 +247,8 @@ impl Engine {
         );
     }
 
-    /// Keeps the comparison under a new number for each step, so that a late or repeated answer is not taken
-    /// for the expected one.
+    /// Stores the comparison under a new id for each step, so that a late or duplicate response is
+    /// not mistaken for the expected one.
     fn suspend_comparison(&mut self, op: CompareOp) -> u64 {
         let op_id = self.op_ids.next();
         self.timers
@@ -258,14 +263,14 @@ impl Engine {
         }
     }
 
-    /// Goes on after the wait for changes in flight.
+    /// Resumes after the wait for changes in flight.
     pub(crate) fn resume_comparison(&mut self, op_id: u64) {
         if let Some(op) = self.comparisons.remove(op_id) {
             self.advance_comparison(op);
         }
     }
 
-    /// Processes an answer. Returns it if no comparison has asked for it.
+    /// Handles a response, or returns it if it belongs to no comparison.
     pub(crate) fn on_compare_reply(
         &mut self,
         from: &Member,
@@ -280,7 +285,7 @@ impl Engine {
         };
         let mut differences = Vec::new();
         if !self.descend(&mut op.descent, response, &mut differences) {
-            // The timer asks again later.
+            // The timeout triggers a retry.
             self.suspend_comparison(op);
             return None;
         }
@@ -341,14 +346,15 @@ impl Engine {
             });
         }
         match &op.peer_positions {
-            // Only now: a comparison may break off, and then this node must still know what it lacks.
+            // Positions advance only on completion. If the comparison is aborted, this node must
+            // still know that it is behind.
             Some(positions) => self.lost_streams.advance_to(positions),
             None => self.on_compared(&peer),
         }
         self.repair_if_due(&peer);
     }
 
-    // ---- the asked side -----------------------------------------------------------------------
+    // ---- responder ----
 
     pub(crate) fn on_entries_request(&mut self, from: &Member, rpc: u64, keys: &[TicketKey]) {
         let (entries, covered) =
@@ -383,7 +389,7 @@ impl Engine {
         let covered = usize::try_from(covered).unwrap_or(usize::MAX);
         let covered = covered.min(op.requested.len());
         if covered == 0 {
-            // An answer that covers no key would make this node ask for the same keys for ever.
+            // A response that covers no key would make this node request the same keys forever.
             return self.comparisons.insert(rpc, op);
         }
         op.received += entries.len() as u64;

@@ -1,4 +1,5 @@
-//! Answers the comparisons of nodes with wire version 2, which ask in other messages for the same things.
+//! Responds to comparisons from nodes with wire version 2, which request the same digests with
+//! different messages.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use castor_proto::ticket::TicketKey;
 use crate::Engine;
 use crate::anti_entropy::digests::bucket_of;
 
-/// When an answer has this many buckets, no further shard is added. Each takes 22 bytes.
+/// Once a response has this many buckets, no further shard is added. A bucket takes 22 bytes.
 const MAX_BUCKETS: usize = 20_000;
 
-/// When an answer has this many pairs of key and digest, no further bucket is added.
+/// Once a response has this many key-digest pairs, no further bucket is added.
 const MAX_PAIRS: usize = 20_000;
 
 /// Keys and digests of a shard by bucket.
@@ -63,7 +64,7 @@ impl Engine {
 }
 
 impl HashTree<'_> {
-    /// Keys and digests of some buckets: as many whole buckets as fit, at least one.
+    /// Returns the keys and digests of as many whole buckets as fit, but at least one.
     fn list_bucket_pairs(&self, buckets: &[BucketPairs]) -> Vec<BucketPairs> {
         let cutoff = self.cutoff();
         let mut pairs = Vec::new();

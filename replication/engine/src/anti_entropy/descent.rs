@@ -1,10 +1,10 @@
-//! The descent through the digests of two nodes (rule 19): from shards to buckets to the tickets that
-//! differ.
+//! Descends the hash trees of two nodes, from shards to buckets to the tickets that differ (rule
+//! 19).
 //!
-//! The asking node says what it wants to know, and the other one sends its digests. Guarantees: answering
-//! searches only few shards, so that no request waits long behind it. What an answer leaves out is asked for
-//! next, so that every difference is found. Digest rounds go down at a limited speed, repairs as fast as they
-//! can.
+//! The initiator requests digests and compares them with its own. The responder scans only a few
+//! shards per response, so that it does not delay other work. Anything that a response omits is
+//! requested again, so every difference is found. Digest rounds descend at a limited rate; repairs
+//! are not throttled.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -22,38 +22,38 @@ use crate::anti_entropy::recent::{MAX_FLIGHT_TIME, XorSpan};
 use crate::anti_entropy::responder::MAX_SHARD_SCANS;
 use crate::config::Micros;
 
-/// Shards whose buckets are asked for in one message.
+/// The number of shards whose buckets are requested in one message.
 const SHARDS_PER_STEP: usize = 64;
 
-/// Most tickets in use that are asked about before the wait: 16 KiB each way.
+/// The maximum number of recently updated tickets queried before the wait. This takes 16 KiB in
+/// each direction.
 const MAX_HOT_KEYS: usize = 1_024;
 
-/// How far a node has come on its descent.
+/// The progress of one descent.
 pub(crate) struct Descent {
     pub(crate) peer: Member,
-    /// The first bucket to compare.
     first_bucket: u32,
-    /// Whether nothing is left out, however much the clocks differ.
+    /// Whether all buckets are compared, regardless of clock skew.
     exhaustive: bool,
-    /// Whether it leaves out shards that differ only by changes in flight.
+    /// Whether shards that differ only by changes in flight are skipped.
     deferred: bool,
     wait: Option<InFlightWait>,
     shards: VecDeque<ShardCursor>,
     buckets: VecDeque<BucketCursor>,
-    /// The shards that the current question is about.
+    /// The shards in the outstanding request.
     requested_shards: Vec<ShardCursor>,
     requested_buckets: Vec<BucketCursor>,
 }
 
-/// What a peer has said, while this node waits for the changes in flight.
+/// A peer's digests, kept while this node waits for changes in flight.
 struct InFlightWait {
     until: Micros,
-    /// Its digests of all shards.
     shard_digests: Vec<u128>,
-    /// Tickets that have just changed. Two changes of one may come in either order, so the peer may have a state that this node
-    /// never has.
+    /// Tickets that were just updated. Two updates of a ticket may arrive in either order, so the
+    /// peer may pass through a state that this node never has.
     hot_keys: Vec<TicketKey>,
-    /// Its digests of these, from a moment after those of the shards; empty until it has answered.
+    /// The peer's digests of `hot_keys`, read shortly after `shard_digests`. Empty until it
+    /// responds.
     hot_digests: Vec<u128>,
 }
 
@@ -63,7 +63,7 @@ impl InFlightWait {
     }
 }
 
-/// A ticket that differs, with its digest on both nodes; 0 where it is missing.
+/// A ticket whose digest differs between the two nodes. The digest of a missing ticket is 0.
 pub(crate) struct DigestMismatch {
     pub(crate) key: TicketKey,
     pub(crate) local: u128,
@@ -85,8 +85,8 @@ impl Descent {
         }
     }
 
-    /// A descent that first waits for the changes in flight. It finds all that the peer has and this node lacks, but not
-    /// what the peer lacks of the latest changes.
+    /// Creates a descent that first waits for changes in flight. It finds everything that is
+    /// missing here, but not the recent changes that the peer is missing.
     pub(crate) fn deferred(peer: Member, first_bucket: u32) -> Self {
         Self {
             deferred: true,
@@ -94,24 +94,23 @@ impl Descent {
         }
     }
 
-    /// The first question.
     pub(crate) fn first_request(&self) -> DigestQuery {
         DigestQuery::Shards(self.first_bucket)
     }
 
-    /// The question that comes before the wait, if it is still open.
+    /// Returns the request for the digests of recently updated tickets, if they are still needed
+    /// before the wait.
     pub(crate) fn hot_keys_request(&self) -> Option<DigestQuery> {
         let wait = self.wait.as_ref().filter(|wait| wait.needs_hot_digests())?;
         Some(DigestQuery::States(wait.hot_keys.clone()))
     }
 
-    /// Whether there is nothing left to ask.
     pub(crate) fn is_finished(&self) -> bool {
         self.buckets.is_empty() && self.shards.is_empty()
     }
 
-    /// The next question, at the deepest level that has work left. Subtracts from `left` how many shards the
-    /// answer must search; a question for buckets counts as one.
+    /// Returns the next request, at the deepest level that has work left. Subtracts from `budget`
+    /// the number of shards that the peer must scan; a request for buckets costs one.
     pub(crate) fn next_request(&mut self, budget: &mut usize) -> Option<DigestQuery> {
         if *budget == 0 || self.is_finished() {
             return None;
@@ -135,7 +134,7 @@ impl Descent {
         Some(DigestQuery::Pairs(self.requested_buckets.clone()))
     }
 
-    /// Compares the tickets in a part of a bucket, as far as the peer has sent them.
+    /// Compares the tickets in the range of a bucket that the response covers.
     fn compare_tickets(
         &mut self,
         local: Vec<(TicketKey, u128)>,
@@ -172,7 +171,8 @@ impl Descent {
 }
 
 impl Engine {
-    /// Processes an answer and adds the differences to `found`. Returns false if it does not answer the question.
+    /// Handles a response and appends to `mismatches`. Returns false if the response does not match
+    /// the request.
     pub(crate) fn descend(
         &mut self,
         descent: &mut Descent,
@@ -182,7 +182,7 @@ impl Engine {
         let is_first = matches!(response, DigestResponse::Shards(..));
         let is_expected = self.hash_tree().descend(descent, response, mismatches);
         if is_expected && is_first {
-            // With limited work, each descent starts at another shard, so that none is left out for ever.
+            // Work per descent may be limited, so start at a random shard to avoid starving any.
             let rotation = self.random.u64() as usize % descent.shards.len().max(1);
             descent.shards.rotate_left(rotation);
         }
@@ -215,8 +215,9 @@ impl HashTree<'_> {
         }
     }
 
-    /// Until when the descent must still wait for changes in flight. After that, leaves out the shards that they explain.
-    /// Tickets in use that were needed to explain a shard are added to `found`.
+    /// Returns the deadline while the descent still waits for changes in flight. After the
+    /// deadline, drops the shards whose difference these changes explain. Recently updated tickets
+    /// that were needed to explain a shard are appended to `mismatches`.
     pub(crate) fn discount_in_flight(
         &self,
         descent: &mut Descent,
@@ -264,7 +265,7 @@ impl HashTree<'_> {
         None
     }
 
-    /// The wait for the changes in flight in these shards, which are sorted.
+    /// Starts the wait for changes in flight. `differing` must be sorted.
     fn start_wait(&self, differing: &[u8], shard_digests: Vec<u128>) -> InFlightWait {
         let updates = self
             .indexed
@@ -282,8 +283,9 @@ impl HashTree<'_> {
         }
     }
 
-    /// The cutoffs that may explain a difference. If the clocks differ and nothing may be left out, there are
-    /// none: a ticket that the peer calls ended may be one that it never had.
+    /// Returns the cutoffs that may explain a difference. An exhaustive descent makes no allowance
+    /// for skew beyond the tolerance, because the peer may never have received a ticket that it
+    /// considers expired.
     fn cutoffs_for(&self, descent: &Descent) -> CandidateCutoffs {
         let skew = self.clock.offset(&descent.peer.node).unwrap_or(0);
         let is_skewed = skew.unsigned_abs() > self.config.tolerance_ms;

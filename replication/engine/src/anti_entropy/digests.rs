@@ -1,12 +1,12 @@
 //! Digests of shards and of their buckets, updated with every join (rule 19).
 //!
-//! A digest is the XOR of the digests of whole entries, so it can be updated in place, and the order does not
-//! matter. A bucket has the tickets that expire within the same five minutes.
+//! A digest is the XOR of the digests of whole entries, so it can be updated in place and in any
+//! order. A bucket holds the tickets that expire within the same five minutes.
 //!
-//! Each node deletes ended tickets at a moment of its own. So a comparison starts at a [`Cutoff`], exact to
-//! two seconds, and ignores what ends before it. For this, buckets that end soon also have digests for slots
-//! of two seconds. Two nodes never have quite the same cutoff, so a digest matches if it fits any cutoff that the
-//! peer may have.
+//! Nodes delete expired tickets at different times. A comparison therefore ignores tickets that
+//! expire before a [`Cutoff`], which has a resolution of two seconds. For this, buckets that expire
+//! soon also keep a digest per two-second slot. The cutoffs of two nodes are never quite the same,
+//! so a digest matches if it is equal under any cutoff that the peer may have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +14,17 @@ use castor_proto::ids::TicketTime;
 
 use crate::anti_entropy::recent::XorSpan;
 
-/// Length of a bucket, milliseconds.
 const BUCKET_MS: u64 = 300_000;
 
-/// Length of a slot, milliseconds: the tolerance between clocks. A bucket has a whole number of slots.
+/// The length of a slot, equal to the tolerated clock skew. It divides the length of a bucket.
 const SLOT_MS: u64 = 2_000;
 
-/// Slots in a bucket.
 const SLOTS_PER_BUCKET: u32 = (BUCKET_MS / SLOT_MS) as u32;
 
-/// How many buckets have slots, counted from the present one. Computing all shards anew takes 256 s, less
-/// than a bucket lasts, so the second bucket has its slots when it is needed.
+/// The number of buckets that have slots, starting at the current one. Recomputing all shards takes
+/// 256 s, less than the length of a bucket, so the second bucket has its slots in time.
 const SLOTTED_BUCKETS: u32 = 2;
 
-/// The bucket of a hard expiry.
 pub(crate) fn bucket_of(hard_expiry: TicketTime) -> u32 {
     u32::try_from(hard_expiry / BUCKET_MS).unwrap_or(u32::MAX)
 }
@@ -36,7 +33,7 @@ fn slot_of(hard_expiry: TicketTime) -> u32 {
     u32::try_from(hard_expiry / SLOT_MS).unwrap_or(u32::MAX)
 }
 
-/// Tickets that end before this slot are ignored.
+/// Tickets that expire before this slot are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cutoff(u32);
 
@@ -44,17 +41,17 @@ impl Cutoff {
     /// Nothing is ignored.
     pub(crate) const NONE: Self = Self(0);
 
-    /// Ignores what has ended at this moment, to within a slot.
+    /// Returns the cutoff at the start of the slot that contains `time`.
     pub(crate) fn at(time: TicketTime) -> Self {
         Self(slot_of(time))
     }
 
-    /// Ignores also what ends shortly after this moment.
+    /// Returns the cutoff at the end of the slot that contains `time`.
     pub(crate) fn after(time: TicketTime) -> Self {
         Self(slot_of(time).saturating_add(1))
     }
 
-    /// Ignores also everything in earlier buckets than this one.
+    /// Advances the cutoff to the start of `bucket` if it is earlier.
     pub(crate) fn at_least_bucket(self, bucket: u32) -> Self {
         Self(self.0.max(bucket.saturating_mul(SLOTS_PER_BUCKET)))
     }
@@ -64,7 +61,6 @@ impl Cutoff {
         self.0 / SLOTS_PER_BUCKET
     }
 
-    /// Whether a ticket with this end is ignored.
     pub(crate) fn excludes(self, hard_expiry: TicketTime) -> bool {
         slot_of(hard_expiry) < self.0
     }
@@ -74,7 +70,8 @@ impl Cutoff {
 pub(crate) struct CandidateCutoffs(Vec<Cutoff>);
 
 impl CandidateCutoffs {
-    /// For a peer whose clock is between these two moments, starting at this bucket or later.
+    /// Returns the cutoffs of a peer whose clock is between `earliest` and `latest`. None is before
+    /// `bucket`.
     pub(crate) fn between(earliest: TicketTime, latest: TicketTime, bucket: u32) -> Self {
         let slots = slot_of(earliest)..=slot_of(latest);
         let mut cutoffs: Vec<Cutoff> = slots
@@ -96,7 +93,7 @@ struct ShardDigests {
     total: u128,
     /// For each bucket its digest and the number of entries.
     buckets: BTreeMap<u32, (u128, u64)>,
-    /// Digests of slots, for the buckets before `near`.
+    /// Digests of slots, for the buckets before `slotted_until`.
     slots: BTreeMap<u32, u128>,
     slotted_until: u32,
 }
@@ -127,7 +124,7 @@ impl ShardDigests {
         }
     }
 
-    /// The digest of what is ignored in the cutoff's own bucket.
+    /// Returns the digest of the excluded tickets in the cutoff's own bucket.
     fn expired_digest(&self, cutoff: Cutoff) -> u128 {
         let first = cutoff.bucket().saturating_mul(SLOTS_PER_BUCKET);
         let expired = self.slots.range(first..cutoff.0);
@@ -135,7 +132,7 @@ impl ShardDigests {
     }
 
     fn live_digest(&self, cutoff: Cutoff) -> u128 {
-        // Only few buckets are ignored: those that ended just now.
+        // This range is short: it holds only the buckets that have just expired.
         let before = self.buckets.range(..cutoff.bucket());
         let before = before.fold(0, |sum, (_, (digest, _))| sum ^ digest);
         self.total ^ before ^ self.expired_digest(cutoff)
@@ -164,8 +161,8 @@ impl StoreDigests {
         }
     }
 
-    /// Updates the digests after an entry was added, changed or deleted. `digest` is the XOR of the digests
-    /// before and after; `entries` is the change of the number of entries.
+    /// Updates the digests after an entry was added, changed or deleted. `digest` is the XOR of its
+    /// old and new digests, and `count_delta` is the change in the number of entries.
     pub(crate) fn toggle(
         &mut self,
         shard: u8,
@@ -186,7 +183,7 @@ impl StoreDigests {
             .collect()
     }
 
-    /// The shards that differ from the peer's digests, whichever cutoff it has.
+    /// Returns the shards that differ from the peer's digests under every candidate cutoff.
     pub(crate) fn differing_shards(&self, remote: &[u128], cutoffs: &CandidateCutoffs) -> Vec<u8> {
         let pairs = self.shards.iter().zip(remote).zip(0..=255u8);
         let differing = pairs.filter(|((local, remote), _)| {
@@ -195,7 +192,8 @@ impl StoreDigests {
         differing.map(|(_, shard)| shard).collect()
     }
 
-    /// Whether these changes explain how a shard differs from the peer's digest, whichever cutoff it has.
+    /// Returns whether `changes` explain the difference from the peer's shard digest under some
+    /// candidate cutoff.
     pub(crate) fn explains(
         &self,
         shard: u8,
@@ -225,7 +223,8 @@ impl StoreDigests {
         buckets.filter(|(_, digest)| *digest != 0)
     }
 
-    /// The buckets of a shard, within a range, that differ from the peer's digests, whichever cutoff it has.
+    /// Returns the buckets in a range that differ from the peer's digests under every candidate
+    /// cutoff.
     pub(crate) fn differing_buckets(
         &self,
         shard: u8,
@@ -250,8 +249,8 @@ impl StoreDigests {
         all.into_iter().filter(differs).collect()
     }
 
-    /// Computes the digests of one shard anew, from (end, digest) of its tickets. Returns whether they were
-    /// right.
+    /// Recomputes the digests of a shard from the expiry and digest of each ticket. Returns whether
+    /// they were correct.
     pub(crate) fn recompute(
         &mut self,
         shard: u8,

@@ -1,5 +1,7 @@
-//! What explains a difference between two nodes (rule 19): a break, a death, a repair, a peer that is not
-//! ready, changes in flight, or two clocks that end a ticket at different moments.
+//! Tracks disturbances, during which nodes are expected to differ (rule 19).
+//!
+//! These are a broken link, a dead node, a repair, a peer that lags or is not ready, and
+//! unsynchronized clocks.
 
 use castor_proto::limits;
 use castor_proto::message::Phase;
@@ -10,12 +12,10 @@ use crate::membership::peers::Peer;
 use crate::{Engine, MS};
 
 impl Engine {
-    /// Something has happened that explains differences for a while.
     pub(crate) fn record_disturbance(&mut self) {
         self.quiet_since = self.now.mono;
     }
 
-    /// Whether something is happening now that explains differences.
     fn is_disturbed(&self) -> bool {
         let is_healthy = |peer: &Peer| {
             peer.is_reachable()
@@ -31,7 +31,8 @@ impl Engine {
                 .iter()
                 .any(|peer| peer.repair_due || (peer.is_present() && !is_healthy(peer)))
             || self.has_comparisons()
-            // Uses that only the views of a lost node's tickets know spread by digest rounds (rule 27).
+            // Session uses that are known only to the views of a lost node's tickets spread through
+            // digest rounds (rule 27).
             || self.lost_streams.members().next().is_some()
     }
 
@@ -41,7 +42,7 @@ impl Engine {
         }
     }
 
-    /// For how long nothing has happened that explains a difference.
+    /// Returns the time since the last disturbance.
     pub(crate) fn quiet_duration(&self) -> Micros {
         if self.is_disturbed() {
             0
@@ -50,7 +51,8 @@ impl Engine {
         }
     }
 
-    /// How far this node has applied all streams, also those of the members that it has just lost (rule 27).
+    /// Returns this node's position in every stream, including those of recently lost members (rule
+    /// 27).
     pub fn position(&self) -> ReplicationPosition {
         let own = (self.config.me.clone(), self.stream.head());
         let present = self.peers.iter().filter(|peer| peer.is_present());

@@ -1,8 +1,8 @@
-//! What a node does when it loses a peer (rule 27): it asks the others how far they had applied the stream of the lost one, and
-//! compares only with one that had applied more.
+//! Recovers the tail of a lost peer's stream (rule 27).
 //!
-//! Guarantees: a node that names a position in a stream has every change up to there. Where no place is known, here or at a peer, the
-//! two compare as after any break.
+//! The node asks the remaining peers how far they have applied that stream, and compares only with
+//! one that is ahead. A node reports a position only if it has every delta up to it. If either side
+//! has no position, the two run a full comparison.
 
 use std::collections::BTreeMap;
 
@@ -19,37 +19,37 @@ use crate::ops::PendingOps;
 use crate::timers::Timer;
 use crate::{Engine, MS};
 
-/// How long a lost member stays in the answers of this node.
+/// How long this node keeps reporting its position in a lost stream.
 const RETENTION: Micros = 60_000 * MS;
 
-/// How long losses gather for one question. A cut takes many peers at once.
+/// How long losses are collected for one query. A partition cuts off many peers at once.
 const QUERY_BATCH_DELAY: Micros = 20 * MS;
 
-/// After this time a node asks again. Meanwhile a peer may have got a late batch, or the last one of another lost peer.
+/// The delay before a second query. By then a peer may have received a late batch, or the last
+/// batch of another lost peer.
 const REQUERY_DELAY: Micros = 1_500 * MS;
 
-/// For some members, how far their streams are applied.
+/// The last applied sequence number in the stream of each member.
 pub(crate) type LostPositions = Vec<(Member, u64)>;
 
 #[derive(Default)]
 pub(crate) struct LostStreams {
-    /// The latest one last.
+    /// Ordered from oldest to newest.
     lost: Vec<LostStream>,
-    /// Lost members about which nobody has been asked yet.
+    /// Lost members that no query has covered yet.
     unqueried: Vec<Member>,
     queries: PendingOps<PositionQuery>,
-    /// What each peer has answered, until this node has as much.
+    /// The positions that each peer reported, kept until this node reaches them.
     peer_positions: BTreeMap<Member, LostPositions>,
 }
 
 struct LostStream {
     member: Member,
     lost_at: Micros,
-    /// How far this node has its stream; `None` if a gap was open.
+    /// This node's position in the stream, or `None` if a gap was open.
     applied: Option<u64>,
 }
 
-/// A question that waits for its answer.
 struct PositionQuery {
     peer: Member,
     origins: Vec<Member>,
@@ -61,7 +61,7 @@ impl LostStreams {
         self.lost.iter().rev().map(|stream| &stream.member)
     }
 
-    /// A comparison with a peer has ended, so this node has all that the peer had before it.
+    /// Adopts a peer's positions after a comparison with it has completed.
     pub(crate) fn advance_to(&mut self, positions: &LostPositions) {
         for (member, seq) in positions {
             if let Some(stream) = self.lost.iter_mut().find(|stream| stream.member == *member) {
@@ -70,7 +70,7 @@ impl LostStreams {
         }
     }
 
-    /// How far this node has every change of a member's stream; `None` if it cannot say.
+    /// Returns the position up to which this node has every delta of a member's stream, if known.
     pub(crate) fn applied_position(&self, peers: &PeerTable, member: &Member) -> Option<u64> {
         let stream = self.lost.iter().find(|stream| stream.member == *member);
         let at_loss = stream.and_then(|stream| stream.applied);
@@ -80,7 +80,7 @@ impl LostStreams {
         }
     }
 
-    /// How many changes of a lost member this node lacks up to a position.
+    /// Returns how many deltas of a lost member are missing here, up to `seq`.
     fn missing_deltas(&self, peers: &PeerTable, lost: &Member, seq: u64) -> u64 {
         let is_lost = self.members().any(|member| member == lost);
         let local = self.applied_position(peers, lost).filter(|_| is_lost);
@@ -88,13 +88,13 @@ impl LostStreams {
     }
 }
 
-/// Whether this peer can be asked about these members now.
 fn can_query(peer: &Peer, origins: &[Member]) -> bool {
     peer.is_reachable() && peer.is_serving() && !origins.contains(&peer.member)
 }
 
 impl Engine {
-    /// The stream of this peer has broken off: its link is down, gossip calls it dead, or a new incarnation is about to replace it.
+    /// Records that a peer's stream has ended: its link is down, gossip declared it dead, or a new
+    /// incarnation is about to replace it.
     pub(crate) fn on_stream_lost(&mut self, member: &Member) {
         if self.peers.by_member(member).is_none() {
             return;
@@ -121,7 +121,8 @@ impl Engine {
         }
     }
 
-    /// Asks every peer that can answer now. With the others this node compares when they can: by then they may have forgotten.
+    /// Queries every available peer. The others get a full comparison when they return, because
+    /// they may have dropped their positions by then.
     pub(crate) fn query_positions(&mut self) {
         let origins = std::mem::take(&mut self.lost_streams.unqueried);
         let has_positions = origins.iter().all(|lost| {
@@ -141,7 +142,7 @@ impl Engine {
         self.send_position_queries(&origins);
     }
 
-    /// Asks about all streams that are still lost, and whose position is known.
+    /// Repeats the query for all streams that are still lost and have a known position.
     pub(crate) fn requery_positions(&mut self) {
         let lost = self.lost_streams.members();
         let with_position = lost.filter(|lost| {
@@ -159,7 +160,7 @@ impl Engine {
         let peers = self.peers.iter().filter(|peer| can_query(peer, origins));
         let peers: Vec<_> = peers.map(|peer| peer.member.clone()).collect();
         for peer in peers {
-            // Every answer has the position, and this is the smallest question.
+            // Every reply carries the position, and this is the smallest request.
             let (rpc, query) = (self.op_ids.next(), DigestQuery::States(Vec::new()));
             self.send(&peer, PeerMessage::RoundRequest { rpc, query });
             let origins = origins.to_vec();
@@ -177,7 +178,7 @@ impl Engine {
         }
     }
 
-    /// Processes an answer. Returns false if it is not that to an inquiry.
+    /// Handles a reply. Returns false if it belongs to no position query.
     pub(crate) fn on_position_reply(
         &mut self,
         from: &Member,
@@ -199,7 +200,8 @@ impl Engine {
                     positions.retain(|(member, _)| *member != lost);
                     positions.push((lost, seq));
                 }
-                // An older release names no lost members, and no node names a stream with an open gap.
+                // Older releases do not report lost members, and no node reports a stream with an
+                // open gap.
                 None => self.repair_with(from),
             }
         }
@@ -209,7 +211,8 @@ impl Engine {
         true
     }
 
-    /// Forgets losses that are old or over, and goes on where an answer or a comparison did not come to its end.
+    /// Drops streams that have resumed or were lost long ago, and continues the catch-up if a query
+    /// or comparison did not complete.
     pub(crate) fn check_lost_streams(&mut self) {
         let is_back = |peer: &Peer| peer.link && peer.inbound.started && !peer.is_presumed_dead();
         let (peers, now) = (&self.peers, self.now.mono);
@@ -220,7 +223,8 @@ impl Engine {
         self.catch_up();
     }
 
-    /// Compares with one of the peers that are furthest ahead. One at a time, because the first mostly brings everything.
+    /// Compares with one of the peers that are furthest ahead. One comparison runs at a time,
+    /// because the first usually recovers everything.
     fn catch_up(&mut self) {
         let mut reports = std::mem::take(&mut self.lost_streams.peer_positions);
         reports.retain(|peer, positions| {
@@ -242,7 +246,7 @@ impl Engine {
                 let missing = positions
                     .iter()
                     .map(|(lost, seq)| self.lost_streams.missing_deltas(&self.peers, lost, *seq));
-                // Chance decides among equals, so that not all nodes turn to the same one.
+                // Break ties at random, so that not all nodes choose the same peer.
                 let lead = missing.fold(0, u64::saturating_add);
                 leads.push((lead, self.random.u64(), peer.clone()));
             }

@@ -1,8 +1,10 @@
-//! Tells changes in flight from real differences, by the digest of a shard alone (rule 19).
+//! Distinguishes changes in flight from real differences, using only the digest of a shard (rule
+//! 19).
 //!
-//! Each change alters the digest of its shard by a value, the XOR of the entry's digests before and after. Suppose that a peer's
-//! digest differs from this node's by the XOR of some of the latest values. Then the peer had nothing that is missing here, and it
-//! lacked only what has just happened. Gaussian elimination finds this out without trying every subset.
+//! Each change alters the shard's digest by the XOR of the entry's old and new digests. If a peer's
+//! digest differs from the local one by the XOR of a subset of recent changes, the peer had nothing
+//! that is missing here, and was only missing those changes. Gaussian elimination tests this
+//! without trying every subset.
 
 use std::collections::VecDeque;
 
@@ -10,16 +12,18 @@ use castor_proto::ticket::TicketKey;
 
 use crate::config::{MS, Micros};
 
-/// How long a change is in flight at most, while nothing is wrong. A use waits for the next heartbeat (rule 18).
+/// The longest time a change is in flight in a healthy cluster. A session use waits for the next
+/// heartbeat (rule 18).
 pub(crate) const MAX_FLIGHT_TIME: Micros = 500 * MS;
 
-/// How long a change is remembered: it may have come here before the peer answered, or while this node waited afterwards.
+/// How long a change is kept. It may have arrived before the peer responded, or during the wait
+/// afterwards.
 const RETENTION: Micros = 5 * MAX_FLIGHT_TIME / 2;
 
-/// Most changes of a shard that count. They explain a real difference by chance once in 2^(128 - 80) times.
+/// With this many changes, a real difference is explained by accident once in 2^(128 - 80) times.
 const MAX_CHANGES_PER_SHARD: usize = 80;
 
-/// Most changes that are remembered, about 1 MiB. That is enough for some 15,000 a second.
+/// Takes about 1 MiB, and is enough for about 15,000 changes per second.
 const MAX_CHANGES: usize = 256 * MAX_CHANGES_PER_SHARD;
 
 /// The latest changes of the store, the oldest first.
@@ -31,7 +35,7 @@ pub(crate) struct DigestChange {
     pub(crate) key: TicketKey,
     /// The XOR of the entry's digests before and after.
     pub(crate) value: u128,
-    /// Whether the entry was there before, and still is.
+    /// True unless the entry was inserted or deleted.
     pub(crate) is_update: bool,
 }
 
@@ -48,19 +52,20 @@ impl RecentChanges {
         self.0.push_back(change);
     }
 
-    /// The latest first.
+    /// Returns the retained changes, newest first.
     pub(crate) fn changes(&self, now: Micros) -> impl Iterator<Item = &DigestChange> {
         let latest = self.0.iter().rev();
         latest.take_while(move |change| change.at + RETENTION >= now)
     }
 }
 
-/// Every XOR of some values. None of its vectors has the highest bit of an earlier one.
+/// The set of all XOR combinations of some values, stored as a basis. No basis vector has the
+/// highest bit of an earlier one set.
 #[derive(Default)]
 pub(crate) struct XorSpan(Vec<u128>);
 
 impl XorSpan {
-    /// Of these values, or of the first ones if they are too many.
+    /// Builds the span of the first `MAX_CHANGES_PER_SHARD` values.
     pub(crate) fn from_values(values: impl Iterator<Item = u128>) -> Self {
         let mut span = Self::default();
         for value in values.take(MAX_CHANGES_PER_SHARD) {
@@ -74,7 +79,7 @@ impl XorSpan {
         self.reduce(value) == 0
     }
 
-    /// What is left of a value when the highest bit of each vector is cleared in it.
+    /// Returns the remainder of `value` after eliminating the highest bit of each basis vector.
     fn reduce(&self, value: u128) -> u128 {
         let vectors = self.0.iter();
         vectors.fold(value, |rest, vector| rest.min(rest ^ vector))

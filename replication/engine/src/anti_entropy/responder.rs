@@ -1,4 +1,4 @@
-//! Answers to the questions of a peer that compares digests (rule 19). The work for each answer is limited.
+//! Responds to a peer's digest requests (rule 19). The work per response is bounded.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use castor_proto::ticket::TicketKey;
 use crate::anti_entropy::digests::bucket_of;
 use crate::{Engine, stats};
 
-/// Most shards that are searched for one answer. With 1,000,000 tickets each has about 4,000.
+/// The maximum number of shards scanned for one response. With 1,000,000 tickets, a shard holds
+/// about 4,000.
 pub(crate) const MAX_SHARD_SCANS: usize = 8;
 
 impl Engine {
@@ -93,8 +94,8 @@ impl HashTree<'_> {
         response
     }
 
-    /// Keys and digests of some parts of buckets, sorted. Contains as many parts as the limited search
-    /// covers.
+    /// Returns the sorted keys and digests in each bucket range. Ranges beyond the scan limit are
+    /// omitted.
     pub(crate) fn ticket_digests_in(
         &self,
         ranges: &[BucketCursor],

@@ -1,16 +1,17 @@
-//! Digest rounds (rule 19): once a second this node asks a ready peer, chosen at random, for its digests, and
-//! goes down to the tickets that differ.
+//! Periodic digest rounds (rule 19). Once a second, this node scans the hash tree of a random ready
+//! peer for tickets that differ.
 //!
-//! Most differences are changes in flight. So the node waits for them before it goes down into a shard,
-//! and looks at a ticket again two seconds later. If it still differs, it is repaired.
+//! Most differences are changes in flight. The node waits for these before it descends into a
+//! shard, and rechecks each differing ticket two seconds later. A ticket that still differs is
+//! repaired.
 //!
-//! It counts as a divergence if nothing explains it: both entries are
-//! unchanged, each node has applied everything that the other had applied at the first look, the clocks
-//! agree, and neither node has seen a break, a death or a repair for a while.
+//! The difference is also reported as a divergence if both entries are unchanged, each node has
+//! applied everything that the other had at the time of the scan, the clocks agree, and neither
+//! node has seen a recent disturbance.
 //!
-//! Limits: one first look and one recheck at a time, [`SHARD_SCANS_PER_SECOND`] shards searched in a second,
-//! and at most [`limits::MAX_DIGEST_KEYS`] suspected tickets for each peer. A later round, which starts at
-//! another shard, finds the rest.
+//! One scan and one recheck run at a time. They cover at most [`SHARD_SCANS_PER_SECOND`] shards per
+//! second and [`limits::MAX_DIGEST_KEYS`] suspected tickets per peer. Later rounds start at other
+//! shards and find the rest.
 
 use std::collections::BTreeMap;
 
@@ -29,42 +30,42 @@ use crate::{Engine, EngineEvent, MS, stats};
 /// Time between the starts of two rounds.
 const ROUND_INTERVAL: Micros = 1_000 * MS;
 
-/// Time between the first look and the recheck.
+/// The delay between a scan and its recheck.
 const RECHECK_AFTER: Micros = 2_000 * MS;
 
-/// Most shards whose tickets are searched in a second. A question for buckets counts as one.
+/// The maximum number of shards whose tickets are scanned per second. A request for buckets costs
+/// one.
 const SHARD_SCANS_PER_SECOND: usize = 32;
 
-/// The rounds that this node makes.
+/// The state of the rounds that this node initiates.
 #[derive(Default)]
 pub(crate) struct DigestRounds {
     scan: Option<DigestScan>,
     recheck: Option<Recheck>,
     suspected: BTreeMap<Member, ScanResult>,
-    /// How many shards may still be searched in this second.
+    /// The number of shards that may still be scanned in this second.
     scan_budget: usize,
-    /// The next shard whose digests are computed anew.
+    /// Cycles through the shards whose digests are recomputed.
     verify_cursor: u8,
 }
 
-/// A question that waits for its answer.
 struct PendingRequest {
     rpc: u64,
     sent_at: Micros,
 }
 
-/// The first look at a peer.
+/// The first phase of a round, which finds the tickets that differ.
 struct DigestScan {
     descent: Descent,
     started_at: Micros,
     /// Absent while the round waits for changes in flight, or for the next second.
     pending: Option<PendingRequest>,
-    /// How far the peer had applied each stream: the highest of all answers.
+    /// The highest position that the peer has reported for each stream.
     remote_positions: Vec<(Member, u64)>,
     suspects: Vec<DigestMismatch>,
 }
 
-/// Tickets that differ, for the recheck.
+/// The differing tickets that a scan found, kept for the recheck.
 struct ScanResult {
     started_at: Micros,
     finished_at: Micros,
@@ -116,7 +117,7 @@ impl Engine {
         }
     }
 
-    /// Continues a first look that waits for no answer.
+    /// Continues the scan unless it is waiting for a response.
     pub(crate) fn resume_round(&mut self) {
         if let Some(scan) = self.rounds.scan.take_if(|scan| scan.pending.is_none()) {
             self.continue_scan(scan);
@@ -194,7 +195,7 @@ impl Engine {
         };
         scan.pending = None;
         merge_positions(&mut scan.remote_positions, position.vector);
-        // The answer does not fit the question, so the round ends.
+        // A response that does not match the request ends the round.
         if self.descend(&mut scan.descent, response, &mut scan.suspects) {
             self.continue_scan(scan);
         }
@@ -237,7 +238,7 @@ impl Engine {
         self.rounds.suspected.insert(scan.descent.peer, scan_result);
     }
 
-    /// Takes the recheck at the tickets of one peer that differed two seconds ago.
+    /// Rechecks the tickets that differed from one peer at least two seconds ago.
     fn start_recheck(&mut self) {
         if self.rounds.recheck.is_some() {
             return;
@@ -276,7 +277,8 @@ impl Engine {
         let mut diverged = Vec::new();
         for (suspect, remote) in scan_result.suspects.iter().zip(remote) {
             let local = self.hash_tree().stable_digest(&suspect.key);
-            // A ticket that changes on both nodes is in use. A later round looks at it when it rests.
+            // A ticket that changed on both nodes is in use. A later round checks it once it is
+            // idle.
             let in_use = local != suspect.local && *remote != suspect.remote;
             if local == *remote
                 || in_use
@@ -308,7 +310,7 @@ impl Engine {
         }
     }
 
-    /// Whether nothing explains a difference that both looks have found.
+    /// Returns whether a difference found by both the scan and the recheck has no benign cause.
     fn is_unexplained(
         &self,
         peer: &Member,
@@ -331,8 +333,8 @@ impl Engine {
             && caught_up(remote, &scan.local_positions)
     }
 
-    /// Computes the digests of one shard anew, a shard a second. If they are wrong, no round would find what
-    /// they hide.
+    /// Recomputes the digests of one shard per second. Incorrect digests could hide differences
+    /// from every round.
     pub(crate) fn verify_next_shard(&mut self) {
         let shard = self.rounds.next_shard_to_verify();
         if !self.indexed.recompute_digests(shard, self.ticket_time()) {

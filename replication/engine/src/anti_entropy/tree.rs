@@ -8,14 +8,14 @@ use crate::clock::ticket_time::TicketClock;
 use crate::store::indexed::IndexedStore;
 use crate::{Config, Engine, MS, Micros, Now, TicketStore};
 
-/// How long to wait for an answer before a round is given up.
+/// How long to wait for a response before abandoning a round.
 pub(crate) const RESPONSE_TIMEOUT: Micros = 3_000 * MS;
 
-/// A ticket is left out of rechecks if its idle limit is this near, milliseconds: two clocks delete it at
-/// different moments.
+/// Rechecks skip a ticket this close to its idle timeout, because nodes delete it at different
+/// times.
 const IDLE_MARGIN_MS: u64 = 60_000;
 
-/// Everything that a comparison reads. It can change nothing.
+/// A read-only view of the state that a comparison needs.
 pub(crate) struct HashTree<'a> {
     pub(super) store: &'a TicketStore,
     pub(super) indexed: &'a IndexedStore,
@@ -41,7 +41,7 @@ impl HashTree<'_> {
         self.clock.ticket_time(self.now)
     }
 
-    /// The cutoff that ignores what has ended.
+    /// Returns the cutoff that excludes expired tickets.
     pub(crate) fn cutoff(&self) -> Cutoff {
         Cutoff::at(self.ticket_time())
     }
@@ -59,7 +59,7 @@ impl HashTree<'_> {
         }
     }
 
-    /// The possible cutoffs of a clock that differs from this node's by so many milliseconds.
+    /// Returns the possible cutoffs of a peer whose clock is `offset` milliseconds ahead.
     pub(crate) fn cutoffs_around(&self, offset: i64, first_bucket: u32) -> CandidateCutoffs {
         let now = self.ticket_time().saturating_add_signed(offset);
         let tolerance = self.config.tolerance_ms;
@@ -67,7 +67,7 @@ impl HashTree<'_> {
         CandidateCutoffs::between(earliest, now + tolerance, first_bucket)
     }
 
-    /// The digest of a ticket; 0 if there is none, or if some clock will end it soon.
+    /// Returns the digest of a ticket, or 0 if it is missing or about to expire on some node.
     pub(crate) fn stable_digest(&self, key: &TicketKey) -> u128 {
         let ticket_time = self.ticket_time();
         let Some(entry) = self.store.outline(key) else {
@@ -84,7 +84,7 @@ impl HashTree<'_> {
         }
     }
 
-    /// Whether a peer may already call this ticket ended, although this node has it.
+    /// Returns whether the peer may already consider this locally stored ticket expired.
     pub(crate) fn may_be_expired_at_peer(&self, key: &TicketKey, peer: &Member) -> bool {
         let skew = self.clock.offset(&peer.node).unwrap_or(0).unsigned_abs();
         let cutoff = Cutoff::after(self.ticket_time() + skew + 3 * self.config.tolerance_ms);

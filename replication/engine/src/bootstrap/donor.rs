@@ -1,7 +1,7 @@
-//! Sends shards to a node that bootstraps (rule 20).
+//! Sends shards to a bootstrapping node (rule 20).
 //!
-//! A node sends a shard only when it has applied everything in the vector of the question. It sends it in
-//! parts, so that no message is large and none delays the others for long.
+//! A donor sends a shard only after it has reached the stream positions in the request. Shards are
+//! sent in parts, so that no message is large enough to delay others for long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,7 +64,8 @@ impl Donor {
         keys
     }
 
-    /// The entries of a shard behind `after` that fit into one message, and whether there are more.
+    /// Returns as many entries after the key `after` as fit into one message, and whether more
+    /// remain.
     fn read_part(
         &mut self,
         store: &TicketStore,

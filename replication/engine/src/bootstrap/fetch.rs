@@ -1,8 +1,8 @@
-//! Bootstraps an empty node from its peers (rule 20), and finds out when there is nothing to bootstrap from.
+//! Bootstraps an empty node from its peers (rule 20), or determines that no peer has any state.
 //!
-//! The node first subscribes to every peer. Then it fetches shards from several peers, each of which has at
-//! least what was streamed before the subscription. Then it compares itself with each ready peer, and is
-//! ready only after that.
+//! The node first subscribes to every peer. It then fetches shards from several donors, each of
+//! which has everything that was streamed before the subscription. Finally it compares its store
+//! with each ready peer, and only then becomes ready.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,45 +16,44 @@ use crate::membership::peers::{GossipLiveness, Peer};
 use crate::timers::Timer;
 use crate::{BootstrapStatus, Engine, EngineEvent, MS, StartBlocked, stats};
 
-/// How often the state of the bootstrap is checked.
 const POLL_INTERVAL: Micros = 20 * MS;
 
-/// How long to wait at the end until new peers say whether they serve.
+/// How long the final stage waits for new peers to announce their phase.
 const PEER_PHASE_WAIT: Micros = 1_000 * MS;
 
-/// Time between two reports of progress.
 const PROGRESS_INTERVAL: Micros = 1_000 * MS;
 
-/// How long peers have to answer a subscription. After that, the bootstrap goes on without them.
+/// How long peers have to confirm a subscription before the bootstrap continues without them.
 const SUBSCRIBE_WAIT: Micros = 1_000 * MS;
 
-/// How many parts of shards one donor is asked for at once. With this many, the donor makes the next ones
-/// while this node processes the last ones; with 4 they took turns. They take at most 2 MiB, a quarter of the
-/// donor's queue for one lane.
+/// The maximum number of outstanding part requests per donor. It lets the donor prepare parts while
+/// this node applies earlier ones; with 4, each would wait for the other. The parts take at most 2
+/// MiB, a quarter of the donor's queue for one lane.
 const MAX_PARTS_PER_DONOR: usize = 8;
 
 /// How long a donor has to send a part.
 const PART_TIMEOUT: Micros = 2_000 * MS;
 
 enum BootstrapStage {
-    /// Finds out which nodes are there.
+    /// Searches for donors.
     Discovering,
     /// Waits for the streams to start.
-    Subscribing { since: Micros },
+    Subscribing {
+        since: Micros,
+    },
     /// Fetches shards.
     Fetching,
-    /// Compares itself with each of these peers; finished with those that are done.
+    /// Runs the final comparison with each peer.
     Comparing {
         pending: Vec<Member>,
         compared: Vec<Member>,
-        /// Since when the node only waits to hear whether other peers serve.
+        /// When the comparisons finished and the wait for the phases of other peers began.
         waiting_since: Option<Micros>,
     },
-    /// Bootstrapped.
     Done,
 }
 
-/// A part of a shard that was asked for.
+/// An outstanding request for a part of a shard.
 pub(crate) struct ShardFetchOp {
     donor: Member,
     shard: u8,
@@ -62,31 +61,32 @@ pub(crate) struct ShardFetchOp {
     requested_at: Micros,
 }
 
-/// The progress of the shards. It survives the loss of every donor: a complete shard was complete up to
-/// `vector`, and later changes come with the streams, unless one of them has left a gap.
+/// The progress of the shard transfer. It stays valid if all donors are lost: a fetched shard is
+/// complete up to `vector`, and the streams deliver later changes unless one of them has a gap.
 struct ShardProgress {
     vector: Vec<(Member, u64)>,
-    /// Parts that are neither here nor asked for.
+    /// Parts that have not been requested yet.
     queue: VecDeque<(u8, Option<TicketKey>)>,
     done: usize,
     since: Micros,
-    /// Whether a stream has left a gap since then.
+    /// Whether a stream has had a gap since the transfer began.
     has_gap: bool,
 }
 
 pub(crate) struct Bootstrap {
     started: Micros,
-    /// Since when the node waits for others: the start, the latest pause, or the loss of the last donor.
+    /// When the wait for peers began: at startup, after the latest pause, or when the last donor
+    /// was lost.
     waiting_since: Micros,
     finished: Option<Micros>,
     blocked: Option<StartBlocked>,
-    /// Whether it had a donor and has none any more.
     lost_donors: bool,
     has_gossip: bool,
-    /// Whether the application may still bring entries that were kept.
+    /// Whether the host may still restore saved entries.
     awaits_restore: bool,
-    /// Set after a pause. The node was bootstrapped before and its streams go on, so a comparison is enough. But
-    /// first it must meet these members again, which were there when it was stopped.
+    /// The members that were present before a pause, which must respond again before the node
+    /// serves. The node was already bootstrapped and its streams resume, so it only needs a
+    /// comparison.
     peers_before_pause: Option<Vec<Member>>,
     stage: BootstrapStage,
     shards: Option<ShardProgress>,
@@ -146,13 +146,15 @@ impl Bootstrap {
 }
 
 impl Engine {
-    /// Its configuration names nodes that have never answered: they may be on the far side of a cut.
+    /// Returns whether some configured seeds have never responded. They may be on the other side of
+    /// a partition.
     pub(crate) fn has_silent_seeds(&self) -> bool {
         self.seeds.silent > 0
     }
 
-    /// The process was stopped for a while, and the other nodes went on. It must have what it missed before
-    /// it calls any ticket unknown. The waiting time starts again, because nobody could answer.
+    /// Catches up after the process was suspended. The node must have the changes it missed before
+    /// it reports any ticket as unknown. The wait for peers restarts, because no response could
+    /// arrive during the pause.
     pub(crate) fn bootstrap_after_pause(&mut self) {
         let present = |peer: &&Peer| peer.is_present() && !peer.fenced;
         let present = self.peers.iter().filter(present);
@@ -161,9 +163,9 @@ impl Engine {
             peer.suspect = true;
         }
         match &self.bootstrap.peers_before_pause {
-            // It was stopped again before it had met everybody.
+            // Paused again before all peers had responded.
             Some(earlier) => members.extend(earlier.iter().cloned()),
-            // It serves alone and has missed nothing.
+            // A node without peers has missed nothing.
             None if self.bootstrap.is_done() && members.is_empty() => return,
             None => {}
         }
@@ -180,7 +182,6 @@ impl Engine {
             .set(self.now.mono + POLL_INTERVAL, Timer::Bootstrap);
     }
 
-    /// The application brings nothing more.
     pub(crate) fn on_restore_finished(&mut self) {
         self.bootstrap.awaits_restore = false;
         self.recheck_bootstrap();
@@ -202,7 +203,7 @@ impl Engine {
             || self.peers.iter().any(is_unsubscribed)
     }
 
-    /// Something about the peers has changed, so check the state now.
+    /// Advances the bootstrap immediately after the state of a peer has changed.
     pub(crate) fn recheck_bootstrap(&mut self) {
         if !self.bootstrap.is_done() {
             self.advance_bootstrap();
@@ -228,7 +229,7 @@ impl Engine {
         }
     }
 
-    /// Peers that have bootstrapped and can be asked.
+    /// Returns the peers that are bootstrapped and responsive.
     fn donors(&self) -> Vec<Member> {
         let bootstrapped = Peer::may_be_serving;
         self.peers
@@ -243,15 +244,16 @@ impl Engine {
             .collect()
     }
 
-    /// After a pause, earlier news from links and gossip is out of date. Only peers that have answered since
-    /// then count.
+    /// Link and gossip state from before a pause is stale, so a peer must respond again. Always
+    /// true if there was no pause.
     fn has_responded_since_pause(&self, peer: &Peer) -> bool {
         self.bootstrap.peers_before_pause.is_none()
             || (peer.link && peer.last_acked_ping >= self.bootstrap.waiting_since)
     }
 
-    /// Whether a member that was there before the pause has not been met again. While a process is stopped,
-    /// its links time out and gossip declares every node dead. If it believed that, it would serve alone.
+    /// Returns whether a member that was present before the pause has not responded since. During a
+    /// pause, links time out and gossip declares every peer dead. A node that trusted this would
+    /// serve alone.
     fn is_missing_peer_after_pause(&self) -> bool {
         let missing = |member: &Member| {
             let state = self.peers.by_member(member);
@@ -267,8 +269,8 @@ impl Engine {
         self.now.mono.saturating_sub(self.bootstrap.waiting_since) >= self.config.bootstrap_wait
     }
 
-    /// Whether a peer had enough time to be met again: its link is up, but it does not answer. If it comes
-    /// back, the streams and the next comparison bring what it has.
+    /// Returns whether a linked peer has failed to respond in time after a pause. If it returns,
+    /// the streams and the next comparison deliver its changes.
     fn has_timed_out_after_pause(&self, peer: &Peer) -> bool {
         self.bootstrap.peers_before_pause.is_some() && peer.suspect && self.is_bootstrap_wait_over()
     }
@@ -295,7 +297,7 @@ impl Engine {
                 if done == 256 {
                     self.start_final_comparison(donors);
                 } else if donors.is_empty() {
-                    // Donors may be back in a moment, however long the bootstrap has taken so far.
+                    // Donors may return shortly, so restart the wait.
                     if self.bootstrap.peers_before_pause.is_none() {
                         self.bootstrap.waiting_since = self.now.mono;
                         self.bootstrap.lost_donors = true;
@@ -329,8 +331,8 @@ impl Engine {
         }
     }
 
-    /// Rule 20: if any peer is ready, bootstraps from the ready ones. If none is, joins what the others
-    /// have, when every seed has answered or the waiting time is over.
+    /// Bootstraps from the ready peers, if there are any (rule 20). Otherwise merges the state of
+    /// the other starting nodes, once every seed has responded or the wait is over.
     fn find_donors(&mut self) {
         if self.is_missing_peer_after_pause() && !self.is_bootstrap_wait_over() {
             return;
@@ -340,7 +342,7 @@ impl Engine {
             return self.start_final_comparison(donors);
         }
         if !donors.is_empty() {
-            // What the donors send is judged by their ticket time.
+            // The donors' entries must be checked against the donors' ticket time.
             let nodes: Vec<_> = donors.iter().map(|donor| donor.node.clone()).collect();
             if !self.acquire_ticket_time(Some(&nodes)) {
                 return;
@@ -352,7 +354,7 @@ impl Engine {
             };
             return self.advance_bootstrap();
         }
-        // A peer that is there has said that it is ready, so this node must not start as an empty cluster.
+        // Do not start an empty cluster while a present peer has announced that it is ready.
         let has_state = Peer::may_be_serving;
         if self.peers.iter().any(|p| {
             p.is_present() && !p.fenced && has_state(p) && !self.has_timed_out_after_pause(p)
@@ -392,7 +394,9 @@ impl Engine {
         }
     }
 
-    /// Whether the store has outgrown this node. More shards would get it killed, and if it served, its limit would stop SSO.
+    /// Blocks the bootstrap if the store has outgrown the memory limit, and returns whether it has.
+    /// Fetching more could get the process killed, and if the node served, its limit would block
+    /// new sessions.
     fn pause_for_memory(&mut self) -> bool {
         let is_full = self.store_bytes() / 5 * 4 > self.config.max_bytes;
         let before = std::mem::replace(
@@ -405,7 +409,7 @@ impl Engine {
         is_full
     }
 
-    /// Starts to fetch shards, or continues.
+    /// Starts or resumes fetching shards.
     fn fetch_shards(&mut self) {
         self.bootstrap.stage = BootstrapStage::Fetching;
         let can_resume = self
@@ -430,15 +434,15 @@ impl Engine {
         self.advance_bootstrap();
     }
 
-    /// A stream has left a gap, so even complete shards may lack something.
+    /// Records a gap in a stream, after which fetched shards may be incomplete.
     pub(crate) fn on_stream_gap(&mut self) {
         if let Some(shards) = &mut self.bootstrap.shards {
             shards.has_gap = true;
         }
     }
 
-    /// Keeps every donor busy with some parts, the least busy one first. Asks another donor for what a lost
-    /// one was asked for.
+    /// Distributes part requests over the donors, least loaded first, and reassigns the requests of
+    /// lost donors.
     fn request_parts(&mut self, donors: Vec<Member>) {
         let mut load: Vec<(usize, Member)> = donors.into_iter().map(|donor| (0, donor)).collect();
         let mut orphaned = Vec::new();
@@ -505,7 +509,7 @@ impl Engine {
             .unwrap_or(0);
         let since = last_part_at.max(op.requested_at);
         if self.now.mono < since + PART_TIMEOUT {
-            // The donor is still sending what it was asked for earlier.
+            // The donor is still working through earlier requests.
             return self.await_part(op_id, op, since);
         }
         self.peers.mark_suspect(&op.donor);
@@ -525,7 +529,7 @@ impl Engine {
             return;
         };
         let Some(entries) = entries else {
-            // The donor has not applied enough yet. Another one may have, or this one a little later.
+            // The donor has not caught up yet. Retry later, possibly with another donor.
             if let Some(shards) = &mut self.bootstrap.shards {
                 shards.queue.push_back((op.shard, op.after));
             }
@@ -549,7 +553,7 @@ impl Engine {
         self.advance_bootstrap();
     }
 
-    // ---- the last step: nothing missing at any ready peer ------------------------------------
+    // ---- final comparison ----
 
     fn start_final_comparison(&mut self, peers: Vec<Member>) {
         if peers.is_empty() {
@@ -563,8 +567,8 @@ impl Engine {
         self.advance_bootstrap();
     }
 
-    /// Whether a donor has become silent after the last shard, while another one answers. The link to a killed process lasts
-    /// for seconds.
+    /// Returns whether a donor went silent after the last shard while another still responds. The
+    /// link to a killed process stays up for several seconds.
     fn can_skip_comparison(&self, peer: &Peer) -> bool {
         let has_all_shards = self
             .bootstrap
@@ -574,14 +578,15 @@ impl Engine {
         peer.is_reachable() && peer.suspect && has_all_shards && !self.donors().is_empty()
     }
 
-    /// Treats a peer as if it had become silent before the last step, which still compares with it if it answers in time.
+    /// Stops waiting for a peer. It is still compared with if it responds before the bootstrap
+    /// finishes.
     fn skip_comparison(&mut self, peer: &Member) {
         if let BootstrapStage::Comparing { pending, .. } = &mut self.bootstrap.stage {
             pending.retain(|member| member != peer);
         }
     }
 
-    /// A comparison has ended, or its peer is gone.
+    /// Records that the comparison with a peer has finished, or that the peer is gone.
     pub(crate) fn on_compared(&mut self, peer: &Member) {
         let BootstrapStage::Comparing {
             pending, compared, ..
@@ -594,9 +599,11 @@ impl Engine {
         self.try_finish_bootstrap();
     }
 
-    /// Compares also with peers that became ready meanwhile. A linked peer that has not said yet whether it
-    /// serves, or did not answer a question, may be the only one with some ticket, as after a broken link. So this
-    /// node waits for a word from it.
+    /// Finishes the bootstrap after also comparing with peers that have become ready in the
+    /// meantime.
+    ///
+    /// Waits briefly for linked peers that have not announced their phase or have missed a request.
+    /// Such a peer may hold the only copy of a ticket, for example after a broken link.
     fn try_finish_bootstrap(&mut self) {
         let donors = self.donors();
         let BootstrapStage::Comparing {
@@ -636,7 +643,7 @@ impl Engine {
             self.set_phase(Phase::Ready);
         }
         self.update_reachability();
-        // Brings what streams left out before it was clear that any node had tickets.
+        // Fetch anything that the streams skipped before it was known that any node had tickets.
         self.repair_with_all();
     }
 }

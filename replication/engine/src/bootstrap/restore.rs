@@ -1,11 +1,12 @@
-//! Takes back the sessions that the application kept while the whole cluster was stopped.
+//! Restores the sessions that the host saved while the whole cluster was stopped.
 
 use castor_proto::delta::Entry;
 
 use crate::{Engine, Reply};
 
 impl Engine {
-    /// Joins kept entries. With `done`, a node that was told to wait for them goes on to start.
+    /// Joins saved entries into the store. `done` marks the last batch, and unblocks a bootstrap
+    /// that waits for the restore.
     pub(crate) fn restore(&mut self, command_id: u64, entries: &[Entry], done: bool) {
         for entry in entries {
             if self.apply(entry).newly_destroyed {

@@ -4,7 +4,7 @@ use crate::config::{MS, Micros};
 use crate::membership::reachability::SeedStatus;
 use crate::{Engine, Reply};
 
-/// Time to call the seeds after a slow DNS look-up.
+/// The time allowed for dialing the seeds after a slow DNS lookup.
 const SEED_DIAL_TIME: Micros = 2_000 * MS;
 
 /// How long empty nodes wait for one that may have the sessions.
@@ -15,7 +15,7 @@ const UNREACHED_WAIT: Micros = 60_000 * MS;
 pub enum StartBlocked {
     /// A peer has refused it, so a cluster exists already.
     Refused,
-    /// It has not met a majority of [`Config::expected_nodes`](crate::Config::expected_nodes).
+    /// It has not reached a majority of [`Config::expected_nodes`](crate::Config::expected_nodes).
     NoMajority,
     /// It knows of nodes that it has not reached, and waits up to a minute for them.
     UnreachedNodes,
@@ -24,7 +24,7 @@ pub enum StartBlocked {
 }
 
 impl StartBlocked {
-    /// Its name in the status.
+    /// Returns the name used in status output.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Refused => "refused",
@@ -44,19 +44,20 @@ impl Engine {
         self.recheck_bootstrap();
     }
 
-    /// Whether slow DNS has kept this node from calling its seeds so far.
+    /// Returns whether slow DNS has so far prevented this node from dialing its seeds.
     pub(crate) fn awaits_dns(&self) -> bool {
         let dialed_by = self.seeds_resolved_at + SEED_DIAL_TIME.min(self.config.bootstrap_wait);
         self.seeds.resolving || (self.seeds_resolved_at > 0 && self.now.mono < dialed_by)
     }
 
-    /// What keeps this node from starting a cluster with the peers that it has met.
+    /// Returns why this node may not start a cluster with the peers that it has reached.
     pub(crate) fn start_blocked(&self, waited: Micros) -> Option<StartBlocked> {
         if self.config.may_start_alone {
             return None;
         }
         let reached = 1 + self.reached_peers().count();
-        // A majority goes on, or one node with a wrong certificate could keep a whole cluster down.
+        // A majority may start anyway. Otherwise one node with a wrong certificate could keep the
+        // whole cluster down.
         if self.seeds.refused > 0
             && 2 * reached <= self.cluster_size().max(reached + self.seeds.refused)
         {
@@ -83,7 +84,7 @@ impl Engine {
                 || self.seeds.silent > 0)
     }
 
-    /// An operator says that the other nodes are gone.
+    /// Handles an operator's confirmation that the other nodes are gone.
     pub(crate) fn allow_start_alone(&mut self, command_id: u64) {
         self.config.may_start_alone = true;
         self.voters.is_started_alone = true;

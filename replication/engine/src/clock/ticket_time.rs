@@ -1,10 +1,11 @@
-//! Ticket time, by which all nodes judge tickets, whatever the clocks of their hosts show (rule 10).
+//! Ticket time, the shared clock for ticket lifetimes (rule 10).
 //!
-//! It continues with monotonic time, which includes sleep, and never follows the clock of a host. So a step
-//! of that clock neither ends nor revives a ticket. A node that starts takes ticket time from the nodes that
-//! serve. When two clusters with different times meet, the time of more nodes wins, or with equal numbers the
-//! one that has lasted longer. The nodes with the other time start again. [`crate::clock::wall_time`] has what the
-//! clocks of the hosts are for: dates for users and services.
+//! It advances with monotonic time, including system sleep, and never follows a host's clock. A
+//! step of that clock therefore neither expires nor revives a ticket. A starting node adopts the
+//! ticket time of the serving nodes. When two clusters with different times meet, the time with
+//! more nodes wins, or on a tie the older one. The nodes with the losing time restart.
+//!
+//! Host clocks are used only for wall time; see [`crate::clock::wall_time`].
 
 use std::collections::BTreeMap;
 
@@ -17,31 +18,31 @@ use crate::input::Now;
 use crate::membership::peers::{MAX_RTT, Peer};
 use crate::{Engine, EngineEvent, HostClock, stats};
 
-/// If a peer with the same time is ahead by more than this, it is no error of measurement. [`SLEW_STEP_MS`] of it
-/// are made up for with each heartbeat.
+/// A peer with the same ticket time that is ahead by this much is beyond measurement error. Each
+/// heartbeat then catches up by [`SLEW_STEP_MS`].
 const MIN_CORRECTION_MS: i64 = 600;
 const SLEW_STEP_MS: i64 = 5;
 
-/// No machine stands still for longer than this without a restart. If a peer is further ahead, its clock is
-/// broken.
+/// No machine is frozen for longer than this without a restart. A peer that is further ahead has a
+/// broken clock.
 const MAX_FREEZE_MS: i64 = 7 * 24 * 3_600_000;
 
-/// A disagreement that lasts this long is no error of measurement.
+/// A disagreement that lasts this long is not a measurement error.
 const DISAGREEMENT_GRACE: Micros = 2_000 * MS;
 
-/// Two times whose ages differ by at most this many milliseconds started together.
+/// Two ticket times whose ages differ by at most this much are treated as equally old.
 const SAME_AGE_MS: u64 = 1_000;
 
 /// The ticket time of a peer minus that of this node, and when the peer's time started.
 type PeerTime = (i64, Option<TicketTime>);
 
-/// What happens to this node's ticket time.
+/// The result of comparing this node's ticket time with its peers'.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClockVerdict {
     Keep,
-    /// This machine had stood still for this many milliseconds. They are added now.
+    /// This machine was frozen for this many milliseconds, which have now been added.
     WasFrozen(i64),
-    /// For a while another time has had the right to win. This node must start again with it.
+    /// Another ticket time has taken precedence. This node must restart and adopt it.
     Yield,
 }
 
@@ -49,20 +50,20 @@ pub(crate) struct TicketClock {
     /// Ticket time minus monotonic time, milliseconds.
     base: i64,
     tolerance_ms: u64,
-    /// Whether this is the time of the cluster, and not just what the host's clock showed at the start.
+    /// Whether this is the cluster's time, rather than the initial value from the host's clock.
     agreed: bool,
     /// When this time started, as far as this node knows.
     since: TicketTime,
     /// For each peer its ticket time minus that of this node, and whether the peer is bootstrapped.
     offsets: BTreeMap<NodeName, (i64, bool)>,
-    /// More nodes have another time.
+    /// Whether more nodes share a different time.
     outvoted: bool,
-    /// Since when another time has had the right to win.
+    /// When another time first took precedence.
     losing_since: Option<Micros>,
 }
 
 impl TicketClock {
-    /// `kept` is the base of an earlier engine in this process.
+    /// `previous_base` is the base of an earlier engine in this process.
     pub(crate) fn new(now: Now, tolerance_ms: u64, previous_base: Option<i64>) -> Self {
         let base = previous_base.unwrap_or(now.wall as i64 - (now.mono / 1_000) as i64);
         let mut clock = Self {
@@ -78,12 +79,12 @@ impl TicketClock {
         clock
     }
 
-    /// Ticket time.
     pub(crate) fn ticket_time(&self, now: Now) -> TicketTime {
         (now.mono / 1_000).saturating_add_signed(self.base)
     }
 
-    /// Ticket time minus monotonic time, milliseconds. With it readers compute ticket time themselves.
+    /// Returns ticket time minus monotonic time in milliseconds, from which readers compute ticket
+    /// time themselves.
     pub(crate) fn base(&self) -> i64 {
         self.base
     }
@@ -97,10 +98,11 @@ impl TicketClock {
         self.agreed
     }
 
-    /// Records a measurement: within the last round trip the peer's time was `theirs`. If the round trip was
-    /// short, this is taken as the time half a round trip ago. A long one says little, for example when a
-    /// process was stopped and answered later. Then only that part counts as a difference which cannot be
-    /// explained by the round trip.
+    /// Records that the peer's clock read `peer_time` during the last round trip.
+    ///
+    /// For a short round trip, the reading is assumed to be half a round trip old. A long one is
+    /// imprecise, for example when the peer was suspended before it responded. Then only the
+    /// difference that the round trip cannot explain is recorded.
     pub(crate) fn record_offset(
         &mut self,
         peer: &NodeName,
@@ -127,7 +129,7 @@ impl TicketClock {
         self.offsets.get(peer).map(|(offset, _)| *offset)
     }
 
-    /// The measured difference to a peer that is bootstrapped.
+    /// Returns the peer's offset if the peer is bootstrapped.
     fn bootstrapped_offset(&self, peer: &NodeName) -> Option<i64> {
         let measured = self
             .offsets
@@ -136,8 +138,8 @@ impl TicketClock {
         measured.map(|(offset, _)| *offset)
     }
 
-    /// Adopts the middle one of several times, given as differences to this node's time in milliseconds.
-    /// Returns the difference; `None` if the list is empty.
+    /// Adopts and returns the median of `offsets`, which are milliseconds relative to this node's
+    /// time. Returns `None` if there are none.
     fn adopt_median(&mut self, offsets: Vec<i64>, now: Now) -> Option<i64> {
         let by_ms = upper_median(offsets)?;
         self.advance(by_ms);
@@ -146,7 +148,8 @@ impl TicketClock {
         Some(by_ms)
     }
 
-    /// Whether this node may judge tickets by its time: the cluster has agreed on it, and it is not outvoted.
+    /// Returns whether this clock may be used to expire tickets: the cluster has agreed on it, and
+    /// it is not outvoted.
     pub(crate) fn is_synchronized(&self) -> bool {
         self.agreed && !self.outvoted
     }
@@ -172,8 +175,8 @@ impl TicketClock {
                 self.since = self.since.min(since.unwrap_or(TicketTime::MAX));
             }
         }
-        // Among nodes with the same time the latest is right: a machine may stand still without noticing, but
-        // never runs ahead.
+        // Among nodes that share a ticket time, the latest reading is correct: a machine may freeze
+        // without noticing, but never runs ahead.
         let own_start = self.since;
         let has_same_start = |(_, since): &&PeerTime| *since == Some(own_start);
         let behind = times
@@ -212,7 +215,8 @@ impl TicketClock {
         }
     }
 
-    /// Whether one of the other times should win. `ours` nodes have the same time as this one.
+    /// Returns whether one of the other `times` takes precedence. `own_nodes` is the number of
+    /// nodes that share this node's time.
     fn should_yield(&mut self, times: &[PeerTime], own_nodes: usize, now: Now) -> bool {
         let ticket_time = self.ticket_time(now) as i64;
         let age_of =
@@ -240,8 +244,8 @@ impl TicketClock {
 }
 
 impl Engine {
-    /// Adopts the ticket time of these nodes, which are bootstrapped, or starts one together with all others.
-    /// Returns whether the time is known.
+    /// Adopts the ticket time of `donors`, or without donors starts one together with the other
+    /// nodes. Returns whether the time is now known.
     pub(crate) fn acquire_ticket_time(&mut self, donors: Option<&[NodeName]>) -> bool {
         if self.clock.is_agreed() {
             return true;
@@ -267,8 +271,8 @@ impl Engine {
         true
     }
 
-    /// The times of nodes that had agreed on one before. If there are none, the times of all nodes, including
-    /// this one.
+    /// Returns the offsets of the peers that already have an agreed time. If there are none,
+    /// returns those of all nodes, including this one.
     fn candidate_offsets(&self) -> Vec<i64> {
         let linked = self.peers.iter().filter(|peer| peer.link);
         let time = |peer: &Peer| Some((self.clock.offset(&peer.member.node)?, peer.clock));
@@ -296,7 +300,7 @@ impl Engine {
         match self.clock.reconcile(&start_times.collect(), self.now) {
             ClockVerdict::Keep => {}
             ClockVerdict::WasFrozen(by_ms) => self.on_machine_pause(by_ms),
-            // A node that leaves keeps its time until the end.
+            // A draining node keeps its time until it exits.
             ClockVerdict::Yield if self.is_draining() => {}
             ClockVerdict::Yield => self.emit(EngineEvent::ClockOverruled),
         }
@@ -323,7 +327,6 @@ impl Engine {
         self.emit(EngineEvent::ClockStep { by_ms, adopted });
     }
 
-    /// What the hosts show, as the peers have `told`.
     fn survey_host_clocks(&self, published: &BTreeMap<NodeName, HostClock>) -> HostClockSurvey {
         let is_voter = |node: &NodeName| self.config.voters.contains(node);
         let peers = published.iter().map(|(peer, clock)| {
@@ -341,11 +344,11 @@ impl Engine {
         }
     }
 
-    /// The machine stood still without noticing. As after any pause, this node must catch up before it
-    /// serves.
+    /// Handles a freeze that the monotonic clock did not register. As after any pause, the node
+    /// must catch up before it serves.
     fn on_machine_pause(&mut self, by_ms: i64) {
-        // Some tickets were decided meanwhile. A repeated request gets its answer again, for a longer time
-        // rather than a shorter one.
+        // Some tickets may have been decided since the freeze. Err on the side of a longer replay
+        // window.
         self.single_use.rebase(by_ms);
         self.store.set_clock_base(self.clock.base());
         self.indexed.recompute_all_digests(self.ticket_time());
@@ -355,7 +358,8 @@ impl Engine {
         self.bootstrap_after_pause();
     }
 
-    /// What the other nodes should know about this node's time; `None` before the cluster has agreed on one.
+    /// Returns the clock state to publish to the other nodes, or `None` until a ticket time is
+    /// agreed.
     pub fn host_clock(&self) -> Option<HostClock> {
         self.clock.is_agreed().then(|| HostClock {
             since: self.clock.since(),
@@ -365,7 +369,7 @@ impl Engine {
     }
 }
 
-/// The middle value, or the later of the two middle ones, so that all nodes find the same.
+/// Returns the median. Of two middle values it picks the higher, so that all nodes choose the same.
 pub(crate) fn upper_median(mut values: Vec<i64>) -> Option<i64> {
     values.sort_unstable();
     values.get(values.len() / 2).copied()

@@ -1,32 +1,32 @@
-//! Dates for users and services (rule 10). They follow the clocks of most hosts, from the moment that a node knows
-//! what these show.
+//! The wall time that users and services see (rule 10). It follows the majority of the host clocks
+//! as soon as a node knows them.
 //!
-//! Tickets do not depend on them, so they may follow any step. TOTP codes do (rule 23). So a voter waits until enough
-//! hosts have confirmed its dates.
+//! Tickets do not depend on wall time, so it may follow any clock step. TOTP codes do (rule 23), so
+//! a voter does not vote until enough hosts have confirmed its wall time.
 
 use castor_proto::ids::TicketTime;
 
 use crate::config::{MS, Micros};
 
-/// Smaller changes are not reported to the other nodes, milliseconds.
+/// Smaller changes are not published to the other nodes.
 const MIN_REPORTED_CHANGE_MS: u64 = 250;
 
-/// If a host's clock differs for this long, it is wrong, and not just the first or the last that was set.
+/// A host clock that differs for this long is wrong, not merely the first or last to be adjusted.
 const SKEW_GRACE: Micros = 10_000 * MS;
 
-/// What a node tells the others about its ticket time and its host's clock.
+/// What a node publishes about its ticket time and its host's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostClock {
     /// When its ticket time started, in ticket time.
     pub since: TicketTime,
     /// Its host's clock minus its ticket time, milliseconds.
     pub ahead_ms: i64,
-    /// How it computes dates.
+    /// The offset from which it derives wall time.
     pub wall_offset: WallOffset,
 }
 
 impl HostClock {
-    /// Whether the other nodes, which know `told`, should be told this.
+    /// Returns whether this differs enough from `published` to be published again.
     pub fn differs_from(&self, published: &Self) -> bool {
         let drift = self.ahead_ms.abs_diff(published.ahead_ms);
         self.since != published.since
@@ -35,27 +35,27 @@ impl HostClock {
     }
 }
 
-/// Converts ticket time into dates. It is the same on every node to the millisecond, so that a request that
-/// is sent again to another node gets the same answer (rule 12). The latest choice wins.
+/// The offset from ticket time to wall time. It is identical on all nodes, so that a request
+/// retried at another node gets the same response (rule 12). The most recently chosen offset wins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WallOffset {
-    /// When it was chosen, in ticket time. 0 if never; dates are then ticket time itself.
+    /// When the offset was chosen, or 0 for the initial offset.
     pub chosen_at: TicketTime,
-    /// Date minus ticket time, milliseconds.
+    /// Wall time minus ticket time.
     pub ahead_ms: i64,
 }
 
-/// What the clocks of the hosts show, as one node knows it.
+/// The host clocks of the cluster, as known to one node.
 pub(crate) struct HostClockSurvey {
     /// This host's clock minus ticket time, milliseconds.
     pub(crate) host: i64,
     /// Whether this node is a voter on TOTP codes.
     pub(crate) is_voter: bool,
-    /// What the peers tell, each with whether it is a voter.
+    /// The clock of each peer, and whether the peer is a voter.
     pub(crate) peers: Vec<(HostClock, bool)>,
-    /// How many peers are there that have not told it yet.
+    /// The number of present peers that have not published their clock yet.
     pub(crate) silent: usize,
-    /// How many voters there are, whether they run or not.
+    /// The number of voters, including those that are down.
     pub(crate) voters: usize,
 }
 
@@ -66,20 +66,19 @@ impl HostClockSurvey {
         std::iter::once((self.host, self.is_voter)).chain(peers)
     }
 
-    /// Those that show this time.
     fn agreeing_with(&self, target: i64, tolerance_ms: u64) -> impl Iterator<Item = (i64, bool)> {
         let agrees = move |(offset, _): &(i64, bool)| offset.abs_diff(target) <= tolerance_ms;
         self.offsets().filter(agrees)
     }
 
-    /// What most hosts show, if most of them agree.
+    /// Returns the offset on which a majority of the hosts agree, if any.
     fn majority_offset(&self, tolerance_ms: u64) -> Option<i64> {
         let hosts = self.peers.len() + 1;
         let mut all = self.offsets().map(|(offset, _)| offset);
         all.find(|offset| 2 * self.agreeing_with(*offset, tolerance_ms).count() > hosts)
     }
 
-    /// What the hosts of most voters show.
+    /// Returns the offset on which the hosts of a majority of the voters agree, if any.
     fn voter_majority_offset(&self, tolerance_ms: u64) -> Option<i64> {
         let mut all = self.offsets().map(|(offset, _)| offset);
         all.find(|offset| {
@@ -88,7 +87,7 @@ impl HostClockSurvey {
         })
     }
 
-    /// The dates that most peers use, or at least one of them.
+    /// Returns the wall offset that is most common among the peers.
     fn most_used_offset(&self, tolerance_ms: u64) -> Option<i64> {
         let offsets = || self.peers.iter().map(|(peer, _)| peer.wall_offset);
         let support = |candidate: &WallOffset| {
@@ -101,11 +100,10 @@ impl HostClockSurvey {
     }
 }
 
-/// What has changed.
 pub(crate) enum WallClockEvent {
-    /// Dates are later by this many milliseconds than before.
+    /// Wall time moved forward by this many milliseconds.
     Stepped(i64),
-    /// The host's clock has differed from most others for a while, by this many milliseconds.
+    /// The host's clock persistently differs from the majority by this many milliseconds.
     HostSkewed(i64),
 }
 
@@ -113,16 +111,17 @@ pub(crate) struct WallClock {
     tolerance_ms: u64,
     /// The host's clock minus ticket time, milliseconds.
     host_offset: i64,
-    /// The same for the hosts that this one is compared with: most of them, or at least the others.
+    /// The offset that this host is compared with: the majority's, or else the one that all peers
+    /// share.
     reference_offset: i64,
     offset: WallOffset,
-    /// What this host showed when its node took another date than that.
+    /// The host's offset at the time when the node adopted a different one.
     overruled: Option<i64>,
-    /// Whether the node has joined others that served.
+    /// Whether the node joined a cluster that was already serving.
     joined: bool,
-    /// Whether it has known since then what others show.
+    /// Whether the node has seen a peer's clock since then.
     has_seen_peers: bool,
-    /// Since when these dates wait to be confirmed; `None` when they are.
+    /// `None` once the wall time is confirmed.
     unconfirmed_since: Option<Micros>,
     skewed_since: Option<Micros>,
     /// Whether the wrong clock has been reported.
@@ -147,8 +146,8 @@ impl WallClock {
         wall
     }
 
-    /// Another ticket time has started, which is later by this much. `joined` if it is that of nodes that serve. Dates are what
-    /// the host shows, until this node knows what the others do.
+    /// Switches to a ticket time that is `by_ms` later. `joined` is true if it was adopted from
+    /// serving nodes. Wall time follows the host's clock until the other clocks are known.
     pub(crate) fn rebase(&mut self, by_ms: i64, joined: bool) {
         self.host_offset -= by_ms;
         self.reference_offset = self.host_offset;
@@ -180,7 +179,7 @@ impl WallClock {
         self.host_offset
     }
 
-    /// The host's clock minus that of most hosts, milliseconds.
+    /// Returns how many milliseconds the host's clock is ahead of the majority.
     pub(crate) fn host_skew(&self) -> i64 {
         self.host_offset - self.reference_offset
     }
@@ -189,7 +188,8 @@ impl WallClock {
         self.is_within_tolerance(self.host_offset, self.reference_offset)
     }
 
-    /// Whether so many hosts have shown these dates that they are right as long as most voters' hosts are.
+    /// Returns whether enough hosts have agreed with this wall time that it is correct whenever a
+    /// majority of the voters' hosts is.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.unconfirmed_since.is_none()
     }
@@ -239,20 +239,20 @@ impl WallClock {
         should_warn.then(|| WallClockEvent::HostSkewed(self.host_skew()))
     }
 
-    /// What most hosts show, if most of them agree.
     fn majority_offset(&self, clocks: &HostClockSurvey) -> Option<i64> {
         let is_alone = clocks.peers.is_empty();
         let wrong = self
             .overruled
             .filter(|wrong| self.is_within_tolerance(self.host_offset, *wrong));
         if is_alone && wrong.is_some() {
-            // Nobody is left who shows the right time. This host's is wrong until its clock is set.
+            // No peer with the correct time is left. Keep distrusting this host's clock until it is
+            // adjusted.
             return None;
         }
         clocks.majority_offset(self.tolerance_ms)
     }
 
-    /// What a new node takes for the right time while most hosts do not agree.
+    /// Returns the offset that a new node adopts while there is no majority.
     fn fallback_offset(&self, clocks: &HostClockSurvey) -> Option<i64> {
         match (self.joined, self.has_seen_peers, self.is_confirmed()) {
             (true, false, _) => clocks.most_used_offset(self.tolerance_ms),
@@ -263,7 +263,7 @@ impl WallClock {
         }
     }
 
-    /// What the other hosts show, if they agree; otherwise what this one does.
+    /// Returns the offset of the other hosts if they agree, and otherwise this host's.
     fn common_peer_offset(&self, clocks: &HostClockSurvey) -> i64 {
         let mut others = clocks.peers.iter().map(|(peer, _)| peer.ahead_ms);
         let first = others.next().unwrap_or(self.offset.ahead_ms);
@@ -271,7 +271,8 @@ impl WallClock {
         if agree { first } else { self.host_offset }
     }
 
-    /// Notes whether enough hosts show these dates. Before that, those that are there must tell what theirs show.
+    /// Confirms the wall time once enough hosts agree with it. Present peers first get time to
+    /// publish their clocks.
     fn confirm(&mut self, clocks: &HostClockSurvey, mono: Micros) {
         let Some(since) = self.unconfirmed_since else {
             return;

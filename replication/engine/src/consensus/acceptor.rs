@@ -30,7 +30,8 @@ impl Engine {
         self.send(from, PeerMessage::Answer { rpc, vote });
     }
 
-    /// Votes by rule 5, then rule 6. The question may bring the body.
+    /// Checks the preconditions of rule 5, then votes by rule 6. The request may carry the ticket's
+    /// body.
     pub(crate) fn vote(
         &mut self,
         key: &TicketKey,
@@ -104,8 +105,8 @@ impl Engine {
         self.mark_if_used(&key);
     }
 
-    /// Stores a service or proxy ticket. Returns false if nobody may vote on it any more, or if it does not
-    /// fit.
+    /// Stores a service or proxy ticket. Returns false if voting on it is over, its expiry is
+    /// implausible, or the limit is reached.
     pub(crate) fn store_single_use(&mut self, ticket: &SingleUseBody) -> bool {
         let exists = self.single_use.get(&ticket.key).is_some();
         let implausible = ticket.body.hard_expiry > self.ticket_time() + MAX_TICKET_LIFETIME_MS

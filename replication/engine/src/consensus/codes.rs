@@ -1,8 +1,8 @@
-//! What is used once in the whole cluster although no node has issued it: TOTP codes, and other values (rule 23).
+//! Cluster-wide single use of tokens that no node has issued, such as TOTP codes (rule 23).
 //!
-//! Every node makes the same ticket of it, and the claims of tickets decide who uses that. Guarantees: at most one claim of a
-//! code or value wins, and none of an older code of the same credential afterwards. Does not: compute codes, or judge which
-//! step is the present one.
+//! Every node derives the same ticket from a token, and the ordinary claim protocol decides who
+//! uses it. At most one claim wins, and afterwards no claim on an older code of the same credential
+//! can win. The caller verifies the code and determines its time step.
 
 use std::sync::Arc;
 
@@ -20,20 +20,20 @@ use crate::consensus::single_use::{
 };
 use crate::{ClaimOutcome, Engine, Reply};
 
-/// What stands before the digest in the ticket of a value. That of a code has only the digest.
+/// Precedes the digest in the subject of a value's ticket. A code's subject is only the digest.
 const VALUE_PREFIX: &str = "value ";
 
-/// Who decides about a code or value.
+/// The nodes that vote on a one-time token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AcceptorSet {
     /// The voters.
     Voters,
-    /// These processes (rule 42). It is used once among all claims that name the same ones.
+    /// These members (rule 42). Single use holds among all claims that name the same members.
     Members(Vec<Member>),
 }
 
 impl AcceptorSet {
-    /// The view in the bytes of a ticket. Voters are named without their incarnations.
+    /// Returns the view to encode in the ticket. Voters are listed without incarnations.
     fn view(&self, config: &Config) -> Vec<Member> {
         let to_member = |node: &NodeName| Member {
             node: node.clone(),
@@ -47,7 +47,7 @@ impl AcceptorSet {
 }
 
 impl OneTimeToken {
-    /// When it begins and ends: dates.
+    /// Returns the start and end of the token's validity, in wall time.
     pub(crate) fn validity(self, step_ms: u64) -> (WallMs, WallMs) {
         match self {
             Self::Code(code) => {
@@ -58,7 +58,7 @@ impl OneTimeToken {
         }
     }
 
-    /// What its ticket is about.
+    /// Returns the subject of the token's ticket.
     fn subject(self) -> String {
         match self {
             Self::Code(code) => format!("{:032x}", code.of),
@@ -66,7 +66,6 @@ impl OneTimeToken {
         }
     }
 
-    /// Reads it from its ticket.
     fn from_body(body: &TicketBody, step_ms: u64) -> Option<Self> {
         let Payload::Tst(Tst { subject, .. }) = &body.payload else {
             return None;
@@ -85,7 +84,8 @@ impl OneTimeToken {
         })
     }
 
-    /// The id has everything that two nodes must agree on before their votes may be counted together.
+    /// The id covers everything that two nodes must agree on before their votes may be counted
+    /// together.
     fn ticket_id(self, config: &Config, view: &[Member]) -> TicketId {
         let key = &config.digest_key;
         let mut hasher = blake3::Hasher::new_keyed(key);
@@ -118,7 +118,7 @@ impl OneTimeToken {
             random: &random_part(&mut |bytes| digest.fill(bytes)),
             nodes: &nodes,
         };
-        // Other keys than those of tickets, so that nobody can present it as one.
+        // The keys differ from those of real tickets, so that the id cannot be presented as one.
         TicketId::build(
             &parts,
             &IdKeys {
@@ -130,7 +130,8 @@ impl OneTimeToken {
 }
 
 impl Engine {
-    /// Tries to use a code or a value. Without a list of voters, or before they can decide, there is no quorum.
+    /// Claims a one-time token. The outcome is `NoQuorum` if there is no voter list or the voters
+    /// cannot vote yet.
     pub(crate) fn use_once(
         &mut self,
         command_id: u64,
@@ -146,8 +147,8 @@ impl Engine {
         }
     }
 
-    /// The ticket of a code or value. Its bytes are the same on every node. In its body this node has put the
-    /// incarnations of the voters that it knows, and the end in ticket time.
+    /// Builds the ticket for a token. The encoding is identical on every node. The decoded body
+    /// also has the voters' incarnations as known here, and the expiry in ticket time.
     fn build_token_ticket(
         &self,
         token: OneTimeToken,
@@ -187,8 +188,8 @@ impl Engine {
         Some(ticket)
     }
 
-    /// The ticket of the code or value that a peer asks about, as this node makes it. With another list of voters that is
-    /// another ticket. Then the peer's stays as it is, with nobody in its view.
+    /// Rebuilds the token ticket that a peer sent. If the voter lists differ, so do the keys. The
+    /// peer's ticket is then returned unchanged, and its view matches no member.
     pub(crate) fn rebuild_token_ticket(&self, ticket: SingleUseBody) -> SingleUseBody {
         let token = OneTimeToken::from_body(&ticket.body, self.config.step_ms);
         let rebuilt = token.and_then(|token| match ticket.body.is_one_time_code() {
@@ -202,8 +203,8 @@ impl Engine {
             .unwrap_or(ticket)
     }
 
-    /// The dates of this node have been confirmed. An earlier process of it may have voted on codes that users whose clocks are
-    /// ahead by a step read until this one began, and its date may have differed.
+    /// Abstains from all steps on which an earlier process of this node may have voted. This allows
+    /// for users whose clocks are one step ahead, and for skew in that process's wall time.
     pub(crate) fn reset_vote_horizon(&mut self) {
         if !self.config.first_start {
             self.votes
@@ -211,7 +212,8 @@ impl Engine {
         }
     }
 
-    /// The latest step that was the present one or its neighbour at a moment of ticket time, on any node.
+    /// Returns the latest TOTP step that any node could have accepted at `time`: its current step
+    /// plus one.
     fn latest_step(&self, time: TicketTime) -> u64 {
         let latest = self.wall_time_at(time) + 3 * self.config.tolerance_ms;
         latest / self.config.step_ms + 1
@@ -225,7 +227,8 @@ impl Engine {
         self.wall_time_at(self.ticket_time())
     }
 
-    /// How long this node does not vote on the present code yet, in milliseconds; `None` if it never votes.
+    /// Returns how long it takes until this node votes on the current code, or `None` if it is not
+    /// a voter.
     pub(crate) fn voting_delay_ms(&self) -> Option<u64> {
         let is_voter = self.config.voters.contains(&self.config.me.node);
         let current = self.wall_time() / self.config.step_ms;
@@ -236,14 +239,14 @@ impl Engine {
             .max();
         let first_step = match self.wall_clock.is_confirmed() && self.is_list_in_force() {
             true => limit.map_or(current, |limit| limit.saturating_add(1)),
-            // From the moment when they are.
+            // Estimate as if both conditions were met now.
             false => self.latest_step(self.ticket_time()) + 1,
         };
         let start = first_step.saturating_mul(self.config.step_ms);
         is_voter.then(|| start.saturating_sub(self.wall_time()))
     }
 
-    /// Why this node does not vote on the ticket of a code or value (rules 23, 41 and 42).
+    /// Returns why this node refuses to vote on a token's ticket, if it does (rules 23, 41 and 42).
     pub(crate) fn token_refusal(
         &self,
         ticket: &SingleUseBody,
@@ -255,7 +258,7 @@ impl Engine {
         let step = start / self.config.step_ms;
         let latest = (now + tolerance_ms) / self.config.step_ms + 1;
         let has_time = self.clock.is_synchronized() && self.wall_clock.is_confirmed();
-        // A ticket that names this process cannot have a vote of an earlier one.
+        // An earlier process cannot have voted on a ticket that names this incarnation.
         let knows_votes = !ticket.by_voters || (has_time && self.votes.covers(step));
         let is_deleted =
             matches!(token, OneTimeToken::Code(_)) && !self.single_use.remembers_codes(step);
@@ -264,7 +267,7 @@ impl Engine {
         if (ticket.by_voters && !is_in_force) || !knows_votes || step > latest || is_deleted {
             return Some(VoteRefusal::NotInView);
         }
-        // The ticket may have been made when this node had another date.
+        // Wall time may have stepped since the ticket was built.
         let is_expired = now >= end.saturating_add(tolerance_ms);
         let is_stale = match token {
             OneTimeToken::Code(code) => (1..=2).any(|steps| self.is_later_code_used(code, steps)),
@@ -283,7 +286,7 @@ impl Engine {
         (is_reopened && matches!(request, VoteRequest::Open(_))).then_some(VoteRefusal::Preempted)
     }
 
-    /// Whether a code of the same credential has been used that is so many steps later.
+    /// Returns whether the same credential's code for `steps` steps later has been used.
     fn is_later_code_used(&self, code: Code, steps: u64) -> bool {
         let step = code.step.saturating_add(steps);
         let code = OneTimeToken::Code(Code { step, ..code });
@@ -297,7 +300,8 @@ impl Engine {
             .is_some_and(SingleUseTicket::is_used)
     }
 
-    /// A node that has accepted a claim without the voters refuses the same code with other deciders (rule 42).
+    /// Marks a token that was claimed without the voters, so that this node refuses it under any
+    /// other acceptor set (rule 42).
     pub(crate) fn mark_if_used(&mut self, key: &TicketKey) {
         let used = self.single_use.get(key).filter(|state| state.is_used());
         let ticket = used.and_then(|state| state.body.as_ref());

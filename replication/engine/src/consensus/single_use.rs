@@ -28,35 +28,35 @@ pub(crate) struct SingleUseTicket {
     open: Option<ClaimId>,
 }
 
-/// What can be used once although no node has issued it (rule 23).
+/// A single-use token that no node has issued (rule 23).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OneTimeToken {
-    /// A TOTP code. A later one of the same credential ends it.
+    /// A TOTP code. Using a later code of the same credential invalidates it.
     Code(Code),
-    /// Anything else.
+    /// Any other token.
     Value(Value),
 }
 
-/// A value that exists between two moments, such as the id of a message that somebody has signed.
+/// A single-use value with a validity period, such as the id of a signed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Value {
-    /// Digest of whatever identifies it.
+    /// A digest that identifies the value.
     pub of: u128,
-    /// Nobody can have used it earlier: a date.
+    /// The earliest wall time at which it can have been used.
     pub since: WallMs,
-    /// Nobody accepts it later: a date, at most [`Value::MAX_LIFETIME_MS`] after `since`.
+    /// The wall time at which it expires, at most [`Value::MAX_LIFETIME_MS`] after `since`.
     pub until: WallMs,
 }
 
 impl Value {
-    /// The longest life of a value, in milliseconds.
+    /// The maximum validity period.
     pub const MAX_LIFETIME_MS: u64 = 3_600_000;
 }
 
-/// A TOTP code: that of one credential for one step.
+/// Identifies the TOTP code of one credential for one time step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Code {
-    /// Digest of whatever identifies the credential.
+    /// A digest that identifies the credential.
     pub of: u128,
     /// Number of the step, counted from the Unix epoch ([`Config::step_ms`](crate::Config::step_ms)).
     pub step: u64,
@@ -68,15 +68,14 @@ pub(crate) struct SingleUseBody {
     pub(crate) key: TicketKey,
     pub(crate) bytes: Arc<[u8]>,
     pub(crate) body: Arc<TicketBody>,
-    /// What it stands for, if nobody has issued it.
+    /// The token that this ticket was derived from, if any.
     pub(crate) token: Option<OneTimeToken>,
-    /// Whether the voters decide about `once`, and not members that were chosen for it.
+    /// Whether the voters decide on `token`, rather than an explicit set of members.
     pub(crate) by_voters: bool,
 }
 
 impl SingleUseBody {
-    /// Encodes a body. `None` if it is not that of a service or proxy ticket, or if its decoder would refuse
-    /// it.
+    /// Encodes a body. Returns `None` if the ticket is not single-use or would fail to decode.
     pub(crate) fn encode(body: TicketBody) -> Option<Self> {
         let bytes = body.encode();
         let is_valid = bytes.len() <= limits::MAX_TICKET_BODY_BYTES
@@ -91,8 +90,7 @@ impl SingleUseBody {
         })
     }
 
-    /// Decodes a body. `None` if it is not that of a service or proxy ticket, or if it has another key than
-    /// `key`.
+    /// Decodes a body. Returns `None` if the ticket is not single-use or does not match `key`.
     pub(crate) fn decode(bytes: &Arc<[u8]>, key: Option<&TicketKey>) -> Option<Self> {
         let body = TicketBody::decode(bytes).ok()?;
         let body_key = body.key();
@@ -172,24 +170,25 @@ pub(crate) struct SingleUseTickets {
     map: KeyMap<SingleUseTicket>,
     expiry: ExpiryIndex,
     tolerance_ms: u64,
-    /// Latest hard expiry of all deleted tickets. Nobody votes again on a ticket that ended before it,
-    /// whatever happens to ticket time.
+    /// The latest hard expiry of any deleted ticket. This node never again votes on a ticket that
+    /// expired by then, even if ticket time changes.
     last_deleted_expiry: TicketTime,
-    /// The latest step of TOTP codes whose votes this node has deleted. Dates may go back
-    /// to it, by less than [`MAX_REWIND_STEPS`].
+    /// The latest TOTP step whose votes were deleted. Wall time may step back to it, by less than
+    /// [`MAX_REWIND_STEPS`].
     last_deleted_step: u64,
-    /// The latest end of all deleted values on which this node has voted: a date, which may go back.
+    /// The latest expiry of any value whose vote was deleted, in wall time, which may step back.
     last_deleted_value: WallMs,
 }
 
-/// Steps of TOTP codes in a day. If dates go back further, they were wrong before, and nobody has seen the codes and values
-/// of that time.
+/// One day in TOTP steps. If wall time steps back further, it was wrong before, and the tokens of
+/// that period were never really used.
 const MAX_REWIND_STEPS: u64 = 2_880;
 
-/// The same in milliseconds.
+/// One day in milliseconds.
 const MAX_REWIND_MS: u64 = 86_400_000;
 
-/// Whether a step is later than `limit`, or so much earlier that `limit` comes from a wrong date.
+/// Returns whether `step` is after `limit`, or so far before it that `limit` must stem from a wrong
+/// clock.
 pub(crate) fn is_after(step: u64, limit: u64) -> bool {
     step > limit || step.saturating_add(MAX_REWIND_STEPS) < limit
 }
@@ -210,8 +209,8 @@ impl SingleUseTickets {
         self.map.get(key)
     }
 
-    /// Stores a body. Returns whether the ticket is new, so that its expiry must be watched. `None` if it
-    /// ended before a ticket that is already deleted.
+    /// Stores a body. Returns whether the ticket is new, in which case the caller schedules its
+    /// expiry. Returns `None` if it expires no later than an already deleted ticket.
     pub(crate) fn insert(&mut self, ticket: &SingleUseBody) -> Option<bool> {
         let body = &ticket.body;
         let is_new = !self.map.contains_key(&ticket.key);
@@ -222,14 +221,15 @@ impl SingleUseTickets {
             .map
             .entry(ticket.key)
             .or_insert_with(|| SingleUseTicket::new(body.kind(), body.hard_expiry));
-        // Rule 3: an id has one body for ever.
+        // Rule 3: the body of an id never changes.
         if state.body.is_none() {
             state.body = Some(ticket.clone());
         }
         Some(is_new)
     }
 
-    /// Records that a claim was decided at `since`. `Err` if another claim is recorded, which needs an alarm.
+    /// Records a decision and returns whether the ticket is new. Fails if a different claim was
+    /// decided, which the caller must report.
     pub(crate) fn decide(
         &mut self,
         key: TicketKey,
@@ -253,14 +253,14 @@ impl SingleUseTickets {
         }
     }
 
-    /// Another ticket time has started, which is later by this much. The age of each decision stays the same.
+    /// Switches to a ticket time that is `by_ms` later, preserving the age of each decision.
     pub(crate) fn rebase(&mut self, by_ms: i64) {
         for (_, decided_at) in self.map.values_mut().filter_map(|s| s.decided.as_mut()) {
             *decided_at = decided_at.saturating_add_signed(by_ms);
         }
     }
 
-    /// Answers a question about a stored ticket as the member `me` (rules 5 and 6).
+    /// Votes on a stored ticket as the member `me` (rules 5 and 6).
     pub(crate) fn vote(
         &mut self,
         key: &TicketKey,
@@ -284,7 +284,7 @@ impl SingleUseTickets {
         state.vote(request, is_issuer)
     }
 
-    /// Deletes a ticket. The caller checks that it is past its end and the tolerance.
+    /// Deletes a ticket. The caller checks that its expiry and the clock tolerance have passed.
     pub(crate) fn remove(&mut self, key: &TicketKey) -> Option<SingleUseTicket> {
         let state = self.map.remove(key)?;
         self.last_deleted_expiry = self.last_deleted_expiry.max(state.hard_expiry);
@@ -295,7 +295,7 @@ impl SingleUseTickets {
         Some(state)
     }
 
-    /// The votes on this code or value are gone, so this node must never vote on it again.
+    /// Records that the votes on a token were deleted, so that this node never votes on it again.
     pub(crate) fn record_deleted_vote(&mut self, token: OneTimeToken) {
         match token {
             OneTimeToken::Code(code) if self.remembers_codes(code.step) => {
@@ -308,35 +308,34 @@ impl SingleUseTickets {
         }
     }
 
-    /// The latest step of a code, and the latest end of a value, whose votes were deleted.
+    /// Returns the latest code step and the latest value expiry whose votes were deleted.
     pub(crate) fn deleted_votes(&self) -> (u64, WallMs) {
         (self.last_deleted_step, self.last_deleted_value)
     }
 
-    /// Takes [`SingleUseTickets::deleted_votes`] of another voter.
+    /// Merges another voter's [`SingleUseTickets::deleted_votes`].
     pub(crate) fn merge_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
         self.last_deleted_step = self.last_deleted_step.max(step);
         self.last_deleted_value = self.last_deleted_value.max(until);
     }
 
-    /// The codes and values that this node has voted on.
     pub(crate) fn voted_tokens(&self) -> impl Iterator<Item = OneTimeToken> {
         let voted = self.map.values().filter(|state| state.has_voted());
         voted.filter_map(|state| state.body.as_ref()?.token)
     }
 
-    /// The codes and values for which this node has accepted a claim.
+    /// Returns the tokens for which a claim was accepted or decided.
     pub(crate) fn used_tokens(&self) -> impl Iterator<Item = OneTimeToken> {
         let used = self.map.values().filter(|state| state.is_used());
         used.filter_map(|state| state.body.as_ref()?.token)
     }
 
-    /// Whether this node has deleted no vote on a code of this step.
+    /// Returns whether this node still has all its votes on codes of this step.
     pub(crate) fn remembers_codes(&self, step: u64) -> bool {
         is_after(step, self.last_deleted_step)
     }
 
-    /// Whether this node has not deleted its vote on a value that ends then.
+    /// Returns whether this node still has all its votes on values that expire at `until`.
     pub(crate) fn remembers_value(&self, until: WallMs) -> bool {
         until > self.last_deleted_value
             || until.saturating_add(MAX_REWIND_MS) < self.last_deleted_value
@@ -349,8 +348,8 @@ impl SingleUseTickets {
         self.map.values().filter_map(size)
     }
 
-    /// Whether the view of any undecided ticket that has not ended contains this member (rule 21). Nobody waits for
-    /// what nobody has issued: the other voters decide it.
+    /// Returns whether `me` is in the view of any undecided, unexpired ticket (rule 21). One-time
+    /// tokens are ignored, because the other voters can decide them.
     pub(crate) fn has_outstanding(&self, me: &Member, now: TicketTime) -> bool {
         self.map.values().any(|state| {
             state.decided.is_none()
@@ -379,8 +378,7 @@ impl SingleUseTickets {
             .map(|ticket| Arc::clone(&ticket.bytes))
     }
 
-    /// What other nodes may copy of a service or proxy ticket: the body and the decided claim, but never a
-    /// vote.
+    /// Returns the replicable state of a ticket: the body and the decided claim, but never a vote.
     pub(crate) fn entry(&self, key: &TicketKey) -> Option<Entry> {
         let state = self.get(key)?;
         let mut entry = Entry::bottom(*key, state.kind, state.hard_expiry);
@@ -393,7 +391,7 @@ impl SingleUseTickets {
         self.expiry.is_due(ticket_time)
     }
 
-    /// Deletes some of the tickets on which nobody may vote any more.
+    /// Deletes a batch of the tickets on which voting is over.
     pub(crate) fn remove_expired(&mut self, ticket_time: TicketTime, gauges: &StoreGauges) {
         for key in self.expiry.take_due(ticket_time) {
             let Some(end) = self.get(&key).map(|state| state.hard_expiry) else {

@@ -1,6 +1,7 @@
-//! Chooses who decides about a service or proxy ticket (rule 2).
+//! Chooses the view of a service or proxy ticket (rule 2).
 //!
-//! Guarantees: the view has the issuer first, an odd number of members, and none twice. Does not: judge who is eligible for it.
+//! A view has an odd number of distinct members and starts with the issuer. The caller determines
+//! which nodes are eligible.
 
 use castor_proto::ids::Member;
 
@@ -13,8 +14,8 @@ pub(crate) struct ViewCandidate {
     pub(crate) is_same_zone: bool,
 }
 
-/// A view of at most `most` members. A majority of them is in the issuer's zone and the others are elsewhere; where one
-/// kind runs out, the other fills the places.
+/// Chooses up to `max_size` members: a majority from the issuer's zone, and the rest from other
+/// zones. If either group is too small, the other makes up the difference.
 pub(crate) fn choose_view(
     issuer: Member,
     mut others: Vec<ViewCandidate>,
@@ -104,7 +105,7 @@ mod tests {
         assert_eq!(zone_split(0, 0, 5), (1, 0));
     }
 
-    /// All nodes in one zone, or none with a zone: nobody is preferred.
+    /// Covers both a single zone and no zones at all.
     #[test]
     fn without_zones_every_node_can_be_chosen() {
         let mut chosen = BTreeSet::new();

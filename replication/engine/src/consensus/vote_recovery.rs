@@ -1,7 +1,9 @@
-//! A voter that has restarted recovers from the other voters what it must not vote on (rule 41).
+//! Vote recovery: a restarted voter finds out from the other voters which tokens it must not vote
+//! on (rule 41).
 //!
-//! This is the diskless recovery of Viewstamped Replication, applied to each code. Every quorum of an earlier
-//! process had another voter in it. A code that enough other voters have never voted on is therefore free.
+//! This is the diskless recovery of Viewstamped Replication, applied to each code. Every quorum
+//! that included the earlier process also included another voter. A code on which enough other
+//! voters have never voted is therefore unused.
 
 use std::collections::BTreeMap;
 
@@ -14,28 +16,29 @@ use crate::membership::peers::Peer;
 use crate::membership::reachability::MfaQuorum;
 use crate::{Engine, Reply};
 
-/// Most codes and values in a report, so that it fits into one answer.
+/// Keeps a report small enough for one response.
 const MAX_REPORT_TOKENS: usize = 20_000;
 
-/// How long a draining voter waits for a new one to fetch its report, after the report has become possible.
+/// How long a draining voter waits for a restarted one to fetch its report, once the report is
+/// available.
 const FETCH_TIME: Micros = 2_000 * MS;
 
-/// What one voter tells another that has restarted.
+/// A voter's summary of its votes, for another voter that has restarted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoteReport {
-    /// The process that it was made for.
+    /// The incarnation that the report is for.
     pub to: Member,
     /// Digest of the list of voters.
     pub voters: u64,
-    /// The report is complete for later steps than this.
+    /// The report is complete for all steps after this one.
     pub horizon: u64,
-    /// The latest step of a code, and the latest end of a value, whose votes were deleted.
+    /// The latest code step and the latest value expiry whose votes were deleted.
     pub deleted: (u64, WallMs),
-    /// What may have been used.
+    /// The tokens that may have been used.
     pub voted: Vec<OneTimeToken>,
 }
 
-/// What a node knows about votes beside its own tickets.
+/// A node's knowledge of votes beyond those in its stored tickets.
 #[derive(Default)]
 pub(crate) struct VoteMemory {
     /// As [`Config::step_ms`](crate::Config::step_ms).
@@ -44,10 +47,11 @@ pub(crate) struct VoteMemory {
     horizon: u64,
     /// The horizon before the recovery. Up to it an earlier process may have opened ballot 0.
     recovered: u64,
-    /// For each peer, the step after which it has voted by this node's list only.
+    /// For each peer, the step after which it has voted only under this node's voter list.
     same_list_after: BTreeMap<NodeName, u64>,
     reports: BTreeMap<NodeName, VoteReport>,
-    /// Codes and values that may be used, by their end. Each has the one ticket that may still be voted on, if any.
+    /// Tokens that may have been used, ordered by expiry. Each maps to the only ticket that may
+    /// still be voted on, if any.
     marks: BTreeMap<(WallMs, OneTimeToken), Option<TicketKey>>,
 }
 
@@ -59,7 +63,7 @@ impl VoteMemory {
         }
     }
 
-    /// Whether all votes of this node's name on this step are accounted for.
+    /// Returns whether the votes of all incarnations of this node on `step` are accounted for.
     pub(crate) fn covers(&self, step: u64) -> bool {
         is_after(step, self.horizon)
     }
@@ -69,7 +73,7 @@ impl VoteMemory {
         !is_after(step, self.recovered)
     }
 
-    /// Nothing is known about the votes up to this step.
+    /// Treats all votes up to `step` as unknown.
     pub(crate) fn raise_horizon(&mut self, step: u64) {
         if self.covers(step) {
             self.horizon = step;
@@ -77,7 +81,7 @@ impl VoteMemory {
         self.reports.clear();
     }
 
-    /// Other voters have reported all that was used after this step.
+    /// Records that other voters have reported every token used after the step `horizon`.
     pub(crate) fn lower_horizon(&mut self, horizon: u64) {
         if horizon < self.horizon {
             self.recovered = self.recovered.max(self.horizon);
@@ -89,18 +93,19 @@ impl VoteMemory {
         self.marks.keys().map(|(_, token)| *token)
     }
 
-    /// The list of voters has changed.
+    /// Called when the voter list changes.
     pub(crate) fn clear_peer_horizons(&mut self) {
         self.same_list_after.clear();
     }
 
-    /// From now on this node votes on no other ticket of this code or value than `ticket`.
+    /// Prevents votes on any ticket for this token other than `ticket`.
     pub(crate) fn mark(&mut self, token: OneTimeToken, ticket: Option<TicketKey>) {
         let (_, expiry) = token.validity(self.step_ms);
         self.marks.entry((expiry, token)).or_insert(ticket);
     }
 
-    /// Whether a code or value may have been used by another ticket than this one, or by an earlier process.
+    /// Returns whether the token may have been used through a different ticket, or by an earlier
+    /// process.
     pub(crate) fn is_marked(&self, token: OneTimeToken, ticket: Option<TicketKey>) -> bool {
         let (_, expiry) = token.validity(self.step_ms);
         let mark = self.marks.get(&(expiry, token));
@@ -118,7 +123,7 @@ pub(crate) fn truncate_report(voted: &mut Vec<OneTimeToken>, step_ms: u64) -> u6
 }
 
 impl Engine {
-    /// This node votes on later steps than this.
+    /// Returns the step after which this node votes.
     pub(crate) fn horizon(&self) -> u64 {
         if self.is_list_in_force() {
             self.known_horizon()
@@ -127,7 +132,8 @@ impl Engine {
         }
     }
 
-    /// This node knows its votes on later steps than this. It cannot tell before its dates are confirmed.
+    /// Returns the step after which this node knows its own votes. It is `u64::MAX` until the wall
+    /// time is confirmed.
     pub(crate) fn known_horizon(&self) -> u64 {
         match self.wall_clock.is_confirmed() {
             true => self.votes.horizon,
@@ -135,7 +141,7 @@ impl Engine {
         }
     }
 
-    /// A peer's horizon is at least the moment when it took its list.
+    /// Relies on a peer's horizon being no earlier than its adoption of its voter list.
     pub(crate) fn update_peer_horizons(&mut self) {
         let own_digest = self.config.voters.digest();
         let horizons = &mut self.votes.same_list_after;
@@ -172,7 +178,7 @@ impl Engine {
         }
     }
 
-    /// The voters whose reports this node wants now.
+    /// Returns the voters whose reports this node still needs.
     pub fn wanted_reports(&self) -> Vec<NodeName> {
         let is_abstaining =
             self.wall_clock.is_confirmed() && self.voting_delay_ms().is_some_and(|ms| ms > 0);
@@ -192,7 +198,8 @@ impl Engine {
 
     fn build_vote_report(&self, to: &NodeName) -> Option<VoteReport> {
         let peer = self.peers.get(to).filter(|peer| peer.is_reachable())?;
-        // Until then a claim may be running that has a vote of the earlier process, and has not come here yet.
+        // Until then, a running claim may hold a vote of the earlier process without having reached
+        // this node.
         let is_settled = self.now.mono > peer.linked_at + self.config.claim_deadline;
         let horizon = self.horizon().max(*self.votes.same_list_after.get(to)?);
         if !is_settled || horizon == u64::MAX || !self.config.is_voter(&self.config.me.node) {
@@ -226,7 +233,7 @@ impl Engine {
         self.votes
             .reports
             .insert(from, VoteReport { voted, ..report });
-        // So many of the other voters have one in common with every quorum.
+        // This many other voters intersect every quorum.
         let needed = self.config.voters.len().div_ceil(2);
         let mut horizons: Vec<u64> = self
             .votes
@@ -240,7 +247,8 @@ impl Engine {
         }
     }
 
-    /// Whether a voter that has just started still needs the report of this one. A rolling restart would take it away.
+    /// Returns whether a just restarted voter still needs this node's report, which a rolling
+    /// restart would otherwise destroy.
     pub(crate) fn owes_report(&self) -> bool {
         let wait = self.config.claim_deadline + FETCH_TIME;
         let needs_report = |peer: &Peer| {

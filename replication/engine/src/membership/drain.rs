@@ -1,4 +1,4 @@
-//! Leaves service without losing a ticket (rule 21).
+//! Draining: takes the node out of service without losing a ticket (rule 21).
 
 use castor_proto::message::Phase;
 
@@ -25,7 +25,7 @@ impl Engine {
             deadline: Some(self.now.mono + self.config.drain_timeout),
             drained: false,
         };
-        // Draining is a phase of a node that has bootstrapped. No other may claim it.
+        // The draining phase implies a complete store, so only a bootstrapped node may announce it.
         if self.bootstrap.is_done() {
             self.set_phase(Phase::Draining);
         }
@@ -62,8 +62,8 @@ impl Engine {
         self.timers.set(self.now.mono + POLL_INTERVAL, Timer::Drain);
     }
 
-    /// Whether no open ticket names this incarnation, and every living peer has the whole stream and its report of
-    /// votes.
+    /// Returns whether no open ticket has this incarnation in its view, and every live peer has the
+    /// whole stream and any vote report that it needs.
     fn is_drained(&self) -> bool {
         // After a pause no peer seems to be alive until it has answered again.
         if !self.bootstrap.is_done() {

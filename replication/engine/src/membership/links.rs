@@ -1,4 +1,5 @@
-//! Links, heartbeats, gossip and clocks: which nodes are there, and how far away they are.
+//! Tracks the presence, round-trip time and clock offset of peers from link events, heartbeats and
+//! gossip.
 
 use castor_proto::ids::{Member, NodeName, TicketTime};
 use castor_proto::message::{PeerMessage, Phase};
@@ -9,10 +10,11 @@ use crate::status::is_bootstrapping;
 use crate::stream::log::StreamCursor;
 use crate::{Engine, EngineEvent, GossipMember, MS, MemberRemoval, UpgradeState};
 
-/// A link is suspect after this many heartbeats without an answer.
+/// A link is suspect after this many heartbeat intervals of silence.
 const SUSPECT_AFTER_PINGS: u64 = 3;
 
-/// At the latest after so many intervals a node sends a heartbeat itself, to measure the round trip and its clock.
+/// A node sends its own heartbeat at least this often, to measure the round trip and the clock
+/// offset.
 const MAX_INTERVALS_WITHOUT_PING: u64 = 4;
 
 impl Engine {
@@ -24,7 +26,7 @@ impl Engine {
         let mono = self.now.mono;
         let old = self.peers.get(&member.node).map(|peer| peer.member.clone());
         if let Some(old) = old.filter(|old| old != member) {
-            // The old incarnation must lose its place first, so that no logout goes to it.
+            // Replace the old incarnation first, so that no logout is assigned to it.
             self.on_replaced(&old);
             self.peers.admit(member, cursor.clone());
             self.on_member_gone(&old);
@@ -34,7 +36,7 @@ impl Engine {
         peer.linked_at = mono;
         peer.pong_phase = None;
         peer.suspect = false;
-        // Perhaps only this side has lost the link. The peer then does not subscribe again but continues.
+        // If only this side lost the link, the peer continues without subscribing again.
         peer.out.subscribed = peer.out.has_subscribed;
         peer.out.next = peer.out.acked + 1;
         peer.heard_at = mono;
@@ -78,7 +80,7 @@ impl Engine {
         let me = self.config.me.node.clone();
         for update in members.iter().filter(|update| update.member.node != me) {
             let current = self.peers.get(&update.member.node);
-            // A working link knows the incarnation of its peer better than gossip, which may be late.
+            // Gossip may lag, so the incarnation on a working link takes precedence.
             if current.is_some_and(|peer| peer.link && peer.member != update.member) {
                 continue;
             }
@@ -131,7 +133,7 @@ impl Engine {
         self.on_first_gossip();
     }
 
-    /// The place of a new peer in this node's stream: at its head, so that it has no lag.
+    /// Returns the stream cursor for a new peer. It starts at the head, so the peer has no lag.
     pub(crate) fn new_peer_cursor(&self) -> StreamCursor {
         let head = self.stream.head();
         StreamCursor {
@@ -143,15 +145,15 @@ impl Engine {
         }
     }
 
-    /// As far as anybody knows, this incarnation will not be heard of again.
+    /// Handles an incarnation that is presumed gone for good.
     fn on_member_gone(&mut self, member: &Member) {
         self.release_waits(member);
         self.take_over_logouts(member);
         self.on_stream_lost(member);
     }
 
-    /// A new incarnation is about to replace this one, with all that is known of its stream. If it was gone before, the others
-    /// have been asked about it already.
+    /// Records the stream position of an incarnation that is about to be replaced. If it was
+    /// already gone, this has been done.
     fn on_replaced(&mut self, member: &Member) {
         if !self.peers.is_gone(member) {
             self.on_stream_lost(member);
@@ -184,9 +186,9 @@ impl Engine {
         self.forget_stale_peers();
     }
 
-    /// Whether this peer's own heartbeat came within the last interval: the answer to it has told the peer everything that
-    /// another heartbeat would. So an idle pair of nodes wakes half as often. Only between nodes that are ready: whoever
-    /// bootstraps or leaves is told at once.
+    /// Returns whether the peer's heartbeat arrived within the last interval. The pong then carried
+    /// everything that a ping would, and skipping the ping halves the wakeups of an idle pair. This
+    /// applies only between ready nodes, so that bootstrapping and draining are not delayed.
     fn has_recent_ping(&self, member: &Member) -> bool {
         let (now, interval) = (self.now.mono, self.config.ping_interval);
         let ready = Some(Phase::Ready);
@@ -202,7 +204,7 @@ impl Engine {
             })
     }
 
-    /// Each heartbeat has a time stamp of its own, later than all before, because they can overtake each other.
+    /// Heartbeats can be reordered, so their timestamps are strictly increasing.
     fn ping(&mut self, to: &Member) {
         self.pinged_at = self.now.mono.max(self.pinged_at + 1);
         let (sent, phase) = (self.pinged_at, self.announced_phase());
@@ -248,8 +250,8 @@ impl Engine {
         }
     }
 
-    /// Stores the phase from a peer's heartbeat, unless a later one has arrived before. Answers have no
-    /// stamp, so nobody can tell which is later, and only the bootstrap uses their phase.
+    /// Records the phase from a peer's ping, unless a later ping has already arrived. Pongs cannot
+    /// be ordered against pings, so only the bootstrap uses their phase.
     fn record_phase(&mut self, from: &Member, sent: u64, phase: Phase) {
         let Some(peer) = self.peers.by_member_mut(from) else {
             return;
@@ -269,8 +271,8 @@ impl Engine {
         }
     }
 
-    /// The phase to announce. A node that cannot trust its time does not call itself ready, which keeps it
-    /// out of views.
+    /// Returns the phase to announce. A node with an unsynchronized clock does not announce
+    /// `Ready`, which keeps it out of views.
     fn announced_phase(&self) -> Phase {
         match self.phase {
             Phase::Ready if !self.clock.is_synchronized() => Phase::Draining,
@@ -307,8 +309,8 @@ impl Engine {
         self.clock.forget(name);
     }
 
-    /// Forgets a node before its time, because an operator says that it is gone for good. Refuses this for a
-    /// node that is there: it would be met again at once, and its lag would be lost.
+    /// Removes a node that an operator has declared permanently gone. A present node is not
+    /// removed: it would rejoin at once, and its lag would be lost.
     pub(crate) fn remove_member(&mut self, node: &NodeName) -> MemberRemoval {
         if *node == self.config.me.node {
             return MemberRemoval::LocalNode;
@@ -328,7 +330,7 @@ impl Engine {
         MemberRemoval::Done(member)
     }
 
-    /// An operator has removed this incarnation on another node. A later incarnation stays a member.
+    /// Applies a removal made on another node. A later incarnation remains a member.
     pub(crate) fn on_removed(&mut self, member: Member) {
         let current = self.peers.by_member(&member);
         if current.is_some_and(|peer| !peer.is_present()) {

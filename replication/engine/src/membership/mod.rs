@@ -1,13 +1,16 @@
-//! Membership and failure detection: Scuttlebutt gossip with a phi accrual detector, and heartbeats on each link.
+//! Membership and failure detection: Scuttlebutt gossip with a phi accrual detector, and heartbeats
+//! on each link.
 //!
-//! The driver runs the gossip (chitchat) and reports its results. The engine adds what its own links show. Timeouts
-//! follow the measured round trip, estimated as in TCP (RFC 6298).
+//! The driver runs the gossip (chitchat) and reports its results. The engine combines them with the
+//! state of its own links. Timeouts follow the measured round trip, estimated as in TCP (RFC 6298).
 //!
-//! **Invariant.** A member is a node name and an incarnation. An incarnation whose state went back is fenced and never
-//! takes part again (rule 1). A wrong suspicion costs time or availability, and never single use.
+//! **Invariant.** A member is a node name and an incarnation. An incarnation whose state was rolled
+//! back is fenced and never takes part again (rule 1). A false suspicion can cost time or
+//! availability, but never breaks single use.
 //!
-//! **Differences.** There is no agreed list of members and no leader. A node cannot tell a partition from dead peers, so it
-//! goes on serving, and only tells the reverse proxy whether to prefer it (rules 38 and 39).
+//! **Differences.** There is no agreed member list and no leader. A node cannot distinguish a
+//! partition from dead peers, so it keeps serving, and only signals to the reverse proxy whether to
+//! prefer it (rules 38 and 39).
 
 pub(crate) mod drain;
 pub(crate) mod links;

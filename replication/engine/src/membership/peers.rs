@@ -1,8 +1,8 @@
-//! What this node knows about each peer: link, gossip, heartbeats, phase.
+//! The state of each peer: link, gossip, heartbeats and phase.
 //!
-//! If gossip calls a peer alive, this may come from a third node, so only a link of this node counts for a
-//! view (rule 2). A peer that has not answered in time is suspect until it says something again. So a dead
-//! node costs one time-out, and not one for each ticket.
+//! Gossip may report a peer as alive through a third node, so only a direct link qualifies it for a
+//! view (rule 2). A peer that misses a response is suspect until its next message. A dead node
+//! therefore costs one timeout, not one per ticket.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,10 +20,10 @@ use crate::stream::log::{StreamCursor, StreamGap};
 /// Longer round trips are not taken into account.
 pub(crate) const MAX_RTT: Micros = 1_000 * MS;
 
-/// What gossip believes about a peer.
+/// A peer's liveness according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GossipLiveness {
-    /// Gossip has not met this incarnation.
+    /// Gossip has not seen this incarnation.
     Unknown,
     Alive,
     Dead,
@@ -39,24 +39,23 @@ impl InboundStream {
     }
 }
 
-/// How far this node has come in the stream of a peer.
+/// This node's position in a peer's stream.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct InboundStream {
     /// Everything up to this sequence is joined.
     pub(crate) applied: u64,
     /// Ticket time when that was reached; 0 if never.
     pub(crate) applied_at: TicketTime,
-    /// The number of the subscription whose answer is awaited; 0 for none.
+    /// The nonce of the unconfirmed subscription, or 0 for none.
     pub(crate) nonce: u64,
     /// Whether the stream has started over the present link.
     pub(crate) started: bool,
-    /// The last sequence before the start of the stream: what shards must have (rule 20).
+    /// The last sequence number before the stream started. Shards must cover it (rule 20).
     pub(crate) start: u64,
-    /// The head of the stream when it started. Later changes were made after that.
+    /// Deltas after this one were created after the stream started.
     pub(crate) head_at_start: u64,
     /// Highest sequence that this stream is known to have.
     pub(crate) head: u64,
-    /// When this node last subscribed.
     pub(crate) subscribed_at: Micros,
     /// How often the stream has skipped changes.
     pub(crate) gaps: u64,
@@ -70,29 +69,29 @@ pub(crate) struct Peer {
     pub(crate) link: bool,
     pub(crate) gossip: GossipLiveness,
     pub(crate) phase: Option<Phase>,
-    /// The zone that it names by gossip; older releases name none.
+    /// From gossip. Older releases publish no zone.
     pub(crate) zone: Option<ZoneName>,
-    /// What it says about its time by gossip; older releases say nothing.
+    /// From gossip. Older releases publish no clock state.
     pub(crate) clock: Option<HostClock>,
     /// When it sent its phase, by its own monotonic clock.
     pub(crate) phase_sent_at: u64,
-    /// The phase in its answer to this node's latest heartbeat on the present link. Nobody knows when it was
-    /// true, so only the bootstrap uses it, where an outdated phase costs no more than a comparison.
+    /// The phase in the latest pong on the current link. It may be stale, so only the bootstrap
+    /// uses it, where a stale phase costs at most one comparison.
     pub(crate) pong_phase: Option<Phase>,
     /// When the present link came up.
     pub(crate) linked_at: Micros,
-    /// Whether it has not answered a question in time and has said nothing since.
+    /// Whether it missed a response and has sent nothing since.
     pub(crate) suspect: bool,
     /// Whether it has not acknowledged in time and has not caught up since.
     pub(crate) lagging: bool,
     /// Whether a repair with it must still run, or run again.
     pub(crate) repair_due: bool,
-    /// Whether it is fenced (rule 1). Nothing that it says counts.
+    /// Whether it is fenced, so that all its messages are ignored (rule 1).
     pub(crate) fenced: bool,
     /// Whether it has fetched this node's report of votes (rule 41).
     pub(crate) has_report: bool,
     pub(crate) violations: ViolationCounter,
-    /// When it last said that this process's memory went back.
+    /// When it last reported that this process's state was rolled back.
     pub(crate) accused_at: Option<Micros>,
     /// The wire version of the link, as soon as it is known.
     pub(crate) wire: Option<WireVersion>,
@@ -101,13 +100,12 @@ pub(crate) struct Peer {
     pub(crate) srtt: Micros,
     pub(crate) rttvar: Micros,
     pub(crate) heard_at: Micros,
-    /// When the latest heartbeat that it has answered was sent.
+    /// The send time of the latest ping that it has responded to.
     pub(crate) last_acked_ping: Micros,
     /// When this node last sent it a heartbeat, and the phase in it.
     pub(crate) last_ping: (Micros, Option<Phase>),
-    /// When its own latest heartbeat came.
     pub(crate) ping_received_at: Micros,
-    /// The later of the two. What may wait travels with heartbeats and their answers.
+    /// When a ping was last sent or received. Deferred messages travel with pings and pongs.
     pub(crate) heartbeat_at: Micros,
     /// When gossip declared it dead.
     pub(crate) died_at: Micros,
@@ -158,14 +156,15 @@ impl Peer {
             && self.phase == Some(Phase::Ready)
     }
 
-    /// Whether gossip has declared it dead, and it has not answered on the link since. An answer is newer
-    /// than the word of gossip, which comes late after this process was stopped for a while.
+    /// Returns whether gossip has declared it dead and no pong has arrived since. A pong takes
+    /// precedence, because gossip lags after this process was suspended.
     pub(crate) fn is_presumed_dead(&self) -> bool {
         self.gossip == GossipLiveness::Dead && self.last_acked_ping < self.died_at
     }
 
-    /// Whether it is shown to operators as present. The link of a killed process lasts some seconds longer than
-    /// the process, and gossip notices its death earlier. A new process is linked before gossip has met it.
+    /// Returns whether operators see it as present. A killed process's link stays up for a few
+    /// seconds, and gossip detects the death sooner. A new process is linked before gossip has seen
+    /// it.
     pub(crate) fn appears_present(&self) -> bool {
         self.gossip == GossipLiveness::Alive || (self.link && !self.is_presumed_dead())
     }
@@ -180,57 +179,55 @@ impl Peer {
         self.link || self.gossip == GossipLiveness::Alive
     }
 
-    /// The newest wire version that it is known to speak; 0 if it has not said anything about it.
+    /// Returns the newest wire version that it is known to support, or 0 if unknown.
     pub(crate) fn newest_wire(&self) -> u16 {
         let negotiated = self.wire.map(WireVersion::number);
         self.gossiped_wire.max(negotiated).unwrap_or(0)
     }
 
-    /// Whether it can be asked something now.
     pub(crate) fn is_reachable(&self) -> bool {
         self.link && !self.fenced
     }
 
-    /// When the oldest change was made that it is not known to have. A peer that has nothing may be
-    /// bootstrapping, as its first heartbeat will tell.
+    /// Returns the creation time of the oldest delta that it is not known to have. A peer that has
+    /// none of the stream may be bootstrapping, so that gap is ignored until its first heartbeat.
     pub(crate) fn behind_since(&self) -> Option<Micros> {
         let is_lag = |gap: &StreamGap| !gap.is_initial || self.phase.is_some();
         let gap = self.out.gap.filter(is_lag).map(|gap| gap.since);
         [self.out.lag_since, gap].into_iter().flatten().min()
     }
 
-    /// How far this node has every change of its stream. `None` behind an open gap, and if its memory went back, because a
-    /// number then stands for two changes.
+    /// Returns the position up to which this node has every delta of the peer's stream. Returns
+    /// `None` if a gap is open, or if the peer is fenced, since a rollback reuses sequence numbers.
     pub(crate) fn complete_position(&self) -> Option<u64> {
         let is_complete = self.inbound.closed_gaps == self.inbound.gaps && !self.fenced;
         is_complete.then_some(self.inbound.applied)
     }
 
-    /// Whether it has said that it serves.
     pub(crate) fn is_serving(&self) -> bool {
         is_serving_phase(self.phase)
     }
 
-    /// Whether it has said in a heartbeat or an answer that it serves. Its own heartbeats may start a while
-    /// after the link.
+    /// Like `is_serving`, but also accepts the phase from a pong. The peer's own pings may start
+    /// some time after the link is up.
     pub(crate) fn may_be_serving(&self) -> bool {
         is_serving_phase(self.phase) || is_serving_phase(self.pong_phase)
     }
 
-    /// Whether it serves but has not shown yet that its own link to this incarnation works. It could not
-    /// validate a ticket that is issued here.
+    /// Returns whether it serves but has not yet shown that its own link to this incarnation works.
+    /// Until then it could not validate a ticket issued here.
     pub(crate) fn is_link_unconfirmed(&self) -> bool {
         self.is_reachable() && !self.suspect && self.may_be_serving() && !self.out.subscribed
     }
 
-    /// Whether it is unknown if it serves, although an answer on the present link should come soon.
+    /// Returns whether it is unknown if the peer serves, although a pong should arrive soon.
     pub(crate) fn is_phase_unknown(&self) -> bool {
         let silent = self.pong_phase.is_none() && !self.is_serving();
         self.is_reachable() && !self.suspect && silent
     }
 
-    /// Learns from a round trip. One above a second is ignored, because it comes from a process that was
-    /// stopped, not from the network.
+    /// Updates the round-trip estimate. A sample above one second is ignored, because it reflects a
+    /// suspended process rather than the network.
     pub(crate) fn record_rtt(&mut self, rtt: Micros) {
         if rtt > MAX_RTT {
             return;
@@ -258,8 +255,8 @@ fn is_serving_phase(phase: Option<Phase>) -> bool {
 #[derive(Default)]
 pub(crate) struct PeerTable {
     by_name: BTreeMap<NodeName, Peer>,
-    /// Fenced incarnations that were forgotten: the last ones, at most as many as a cluster has members. They
-    /// stay fenced, because forgetting does not repair a memory that went back (rule 1).
+    /// The most recently removed fenced incarnations, up to the maximum cluster size. They stay
+    /// fenced, because removal does not repair rolled-back state (rule 1).
     fenced: VecDeque<Member>,
 }
 
@@ -293,8 +290,8 @@ impl PeerTable {
         self.by_name.values_mut()
     }
 
-    /// Adds a member. It replaces an older incarnation with the same name. `out` is the place of a new member
-    /// in the stream.
+    /// Adds a member, replacing any other incarnation of the same node. `out` is the stream cursor
+    /// for a new member.
     pub(crate) fn admit(&mut self, member: &Member, out: StreamCursor) -> &mut Peer {
         let peer = self
             .by_name
@@ -335,22 +332,20 @@ impl PeerTable {
         reachable.map(|peer| peer.member.clone()).collect()
     }
 
-    /// Whether another incarnation has taken its place, it was forgotten, or neither link nor gossip has it.
-    /// A member that is only slow for a while continues with its logouts itself; otherwise services would
-    /// be told twice.
+    /// Returns whether the member was replaced or removed, or is neither linked nor alive. A member
+    /// that is merely slow keeps its logouts; otherwise services would be notified twice.
     pub(crate) fn is_gone(&self, member: &Member) -> bool {
         !self.by_member(member).is_some_and(Peer::is_present)
     }
 
-    /// A member did not answer in time.
     pub(crate) fn mark_suspect(&mut self, member: &Member) {
         if let Some(peer) = self.by_member_mut(member) {
             peer.suspect = true;
         }
     }
 
-    /// The peers to wait for, and how many others should know but are left out. Without `strict`, as for a
-    /// new session, a peer that has stopped acknowledging is left out, so that it does not delay every
+    /// Returns the peers whose acknowledgments to wait for, and the number skipped. Without
+    /// `strict`, as for a new session, lagging peers are skipped so that they do not delay every
     /// request.
     pub(crate) fn required_acks(&self, strict: bool) -> (Vec<Member>, usize) {
         // Rules 15 and 16 include peers that are not ready.
@@ -364,7 +359,7 @@ impl PeerTable {
         (awaited, skipped)
     }
 
-    /// Among the nodes that are believed alive, the one with the greatest digest of ticket and node name.
+    /// Picks a node for `key` by rendezvous hashing among this node and the eligible peers.
     pub(crate) fn rendezvous(&self, me: &Member, key: &TicketKey) -> Member {
         let weight = |member: &Member| {
             let mut hasher = blake3::Hasher::new();

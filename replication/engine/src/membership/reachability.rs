@@ -1,6 +1,8 @@
-//! Which members this node reaches, and whether the reverse proxy should prefer it (rules 38 and 39).
+//! Determines which members this node reaches, and whether the reverse proxy should prefer it
+//! (rules 38 and 39).
 //!
-//! A node cannot tell a partition from the death of the other nodes. So nothing here stops it from serving.
+//! A node cannot distinguish a partition from the failure of the other nodes, so nothing here stops
+//! it from serving.
 
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
@@ -9,7 +11,8 @@ use crate::config::{MS, Micros};
 use crate::membership::peers::{GossipLiveness, Peer};
 use crate::{Engine, EngineEvent, PAUSE_THRESHOLD};
 
-/// By then the other nodes have noticed if a silent peer is dead, and not only cut off from this node.
+/// After this long, gossip would have declared a silent peer dead unless it is cut off from this
+/// node only.
 const PARTIAL_PARTITION_DELAY: Micros = 3_000 * MS;
 
 /// How much of the cluster a node reaches.
@@ -52,16 +55,16 @@ pub enum MfaQuorum {
     /// No voters are configured.
     #[default]
     NoVoters,
-    /// This node reaches a majority of voters that vote now.
+    /// This node reaches a majority of the voters, and they can vote now.
     Present,
-    /// It does not.
+    /// Too few voters are reachable and able to vote.
     Lost,
 }
 
 /// What a node reaches at the moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Reachability {
-    /// How much of the cluster.
+    /// How much of the cluster it reaches.
     pub connectivity: Connectivity,
     /// Whether the reverse proxy should prefer this node. If not, it is the last resort.
     pub primary: bool,
@@ -73,10 +76,10 @@ pub struct Reachability {
     pub voters: crate::VoterStatus,
 }
 
-/// What is known about the configured seeds.
+/// The state of the configured seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SeedStatus {
-    /// How many other nodes they stand for.
+    /// The number of other nodes that they resolve to.
     pub nodes: usize,
     /// How many of them have never answered.
     pub silent: usize,
@@ -87,7 +90,7 @@ pub struct SeedStatus {
 }
 
 impl SeedStatus {
-    /// The seeds of a node that has not called them yet.
+    /// Returns the state before any seed has been dialed.
     pub fn undialed(count: usize) -> Self {
         Self {
             nodes: count,
@@ -97,7 +100,7 @@ impl SeedStatus {
     }
 }
 
-/// What a node gossips for the rules of its peers. Older releases send none.
+/// State that a node publishes by gossip for its peers' engines. Older releases publish none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeNotice {
     /// How many peers it knows.
@@ -108,12 +111,12 @@ pub struct NodeNotice {
     pub max_bytes: u64,
     /// Digest of its list of voters.
     pub voters: u64,
-    /// It knows all votes of its name on later steps than this (rule 41).
+    /// The step after which it knows the votes of all its incarnations (rule 41).
     pub horizon: u64,
 }
 
 impl Engine {
-    /// Reports when the peers have to know something new about this node.
+    /// Emits this node's notice if it has changed.
     pub(crate) fn update_notice(&mut self) {
         let notice = NodeNotice {
             peers: self.peers.iter().count(),
@@ -137,8 +140,8 @@ impl Engine {
         self.update_peer_horizons();
     }
 
-    /// Whether a peer has been heard lately on its own link. A link outlives a cut by some seconds, and `suspect`
-    /// changes with every late answer, so neither would do.
+    /// Returns whether a message from the peer arrived recently. The link state is too slow, since
+    /// it outlasts a partition by seconds, and `suspect` flaps with every late response.
     pub(crate) fn reaches(&self, peer: &Peer) -> bool {
         peer.is_reachable() && self.now.mono < peer.heard_at + PAUSE_THRESHOLD
     }
@@ -147,7 +150,7 @@ impl Engine {
         self.peers.iter().filter(|peer| self.reaches(peer))
     }
 
-    /// The size of the cluster as far as this node can tell, itself included.
+    /// Returns the estimated size of the cluster, including this node.
     pub(crate) fn cluster_size(&self) -> usize {
         let linked = self.peers.iter().filter(|peer| peer.link).count();
         let from_seeds = match self.seeds.silent {
@@ -157,7 +160,7 @@ impl Engine {
         1 + self.peers.iter().count().max(from_seeds)
     }
 
-    /// How many nodes may be running although this node believes nothing of the kind: dead members, silent seeds,
+    /// Counts the nodes that may be running out of this node's sight: dead members, silent seeds,
     /// and members that only a peer remembers (rule 38).
     pub(crate) fn count_absent(&self) -> usize {
         let members = || self.peers.iter().filter(|peer| !peer.fenced);
@@ -169,7 +172,7 @@ impl Engine {
         dead.count() + unknown.max(self.seeds.silent.saturating_sub(unlinked))
     }
 
-    /// Reports when what this node reaches has changed.
+    /// Emits this node's reachability if it has changed.
     pub(crate) fn update_reachability(&mut self) {
         let (reached, size) = (self.reached_peers().count() + 1, self.cluster_size());
         let connectivity = match reached {
@@ -198,8 +201,8 @@ impl Engine {
         }
     }
 
-    /// Of two halves, the one with more voters is preferred, and then the one with the first name. A node with silent
-    /// seeds does not know the names in the other half.
+    /// Breaks the tie between two halves: more voters win, then the lowest node name. A node with
+    /// silent seeds loses, because it does not know the names in the other half.
     fn wins_tie(&self) -> bool {
         let me = &self.config.me.node;
         let is_on_this_side = |node: &NodeName| {
@@ -212,8 +215,8 @@ impl Engine {
         self.seeds.silent == 0 && (2 * local_voters, has_first) > (voters.len(), false)
     }
 
-    /// Of two nodes that are cut off from each other and not from the rest, the one that reaches fewer nodes steps
-    /// back, and then the one with the later name. So the preferred nodes all reach each other.
+    /// If two nodes are cut off only from each other, the one that reaches fewer nodes yields, or
+    /// on a tie the one with the higher name. The preferred nodes therefore all reach each other.
     fn is_outranked(&self) -> bool {
         let own = self.reached_peers().count();
         let reached_by = |peer: &Peer| {

@@ -1,7 +1,7 @@
-//! The phase and readiness of a node, for request handlers. The event loop writes both into a single number.
+//! Publishes a node's phase and readiness to request handlers.
 //!
-//! Guarantees: a reader gets phase and readiness of the same moment, and that moment. With three separate
-//! fields, a handler could combine an old phase with a new readiness.
+//! The event loop packs both, with a timestamp, into one atomic word. With separate fields, a
+//! handler could see an old phase together with a new readiness.
 
 use std::sync::atomic::Ordering::{Acquire, Release};
 
@@ -18,14 +18,14 @@ pub struct AtomicServingState(AtomicU64);
 const FLAG_BITS: u32 = 3;
 const SERVING: u64 = 1 << 2;
 
-/// What a reader gets.
+/// A consistent snapshot of phase and readiness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServingState {
     /// The phase of the node.
     pub phase: Phase,
     /// Whether nothing else prevents it from serving.
     pub serving: bool,
-    /// When this was true, monotonic microseconds.
+    /// When the snapshot was taken, in monotonic microseconds.
     pub updated_at: Micros,
 }
 

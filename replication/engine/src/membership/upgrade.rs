@@ -1,16 +1,16 @@
-//! Whether the cluster may still go back to an older release.
+//! Tracks whether the cluster can still be rolled back to an older release.
 //!
-//! While a node with an older release may join or come back, no node writes anything that it could not read.
-//! Guarantees: a cluster that has never had an older release needs no command. Any other cluster stays as it is
-//! until an operator says that the upgrade is finished. This is never undone while a node of the cluster
-//! runs. Every node announces the state by gossip, so that new nodes learn it, too.
+//! While a node with an older release may join or return, no node writes anything that it could not
+//! read. A cluster that has never had an older release is unrestricted. Any other stays restricted
+//! until an operator finishes the upgrade, which cannot be undone while any node runs. The state
+//! spreads by gossip, so new nodes receive it too.
 
 use castor_proto::ids::NodeName;
 use castor_proto::version;
 
 use crate::{Engine, EngineEvent, Reply};
 
-/// How far the upgrade has come. Later values win over earlier ones.
+/// The state of a rolling upgrade. Later variants take precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum UpgradeState {
     /// The cluster has never had an older release.
@@ -26,7 +26,7 @@ impl UpgradeState {
     /// All values.
     pub const ALL: [Self; 3] = [Self::None, Self::Open, Self::Finished];
 
-    /// The word for this value, in gossip and for operators.
+    /// Returns the name used in gossip and in status output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,7 +38,7 @@ impl UpgradeState {
 }
 
 impl Engine {
-    /// Another node has reported this value, or its version implies it.
+    /// Merges a state that a peer reported, or that its wire version implies.
     pub(crate) fn advance_upgrade(&mut self, state: UpgradeState) {
         if state > self.store.upgrade() {
             self.store.set_upgrade(state);
@@ -46,8 +46,8 @@ impl Engine {
         }
     }
 
-    /// An operator says that no node will go back. Refused while a known node does not speak the
-    /// newest wire version, and while this node is not ready.
+    /// Finishes the upgrade at an operator's request. Refused while a known node lacks the newest
+    /// wire version, or this node is not ready.
     pub(crate) fn finish_upgrade(&mut self, command_id: u64) {
         let newest = version::CURRENT.number();
         let behind = self.peers.iter().filter(|peer| peer.newest_wire() < newest);

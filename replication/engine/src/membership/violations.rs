@@ -1,12 +1,12 @@
-//! What happens when a peer says something that no correct node says: it is refused, counted, and fenced if
-//! it continues.
+//! Rejects and counts messages that no correct node sends, and fences peers that keep sending them.
 //!
-//! Peers are authenticated, so such a message means a fault of software or memory, or a process that should
-//! not run any more. A single one is refused, without other effects. A peer that repeats it is ignored and
-//! told to exit, like one whose stream went backwards (rule 1), because none of its votes can be trusted.
+//! Peers are authenticated, so such a message indicates a software or memory fault, or a process
+//! that should have exited. A single one is only rejected. A peer that repeats it is ignored and
+//! ordered to exit, like one whose stream went backwards (rule 1), because its votes cannot be
+//! trusted.
 //!
-//! It is also wrong to tell a correct node to exit. A node cannot find out by itself whether its memory went
-//! back. So the word of one peer is not enough while there is another one that could confirm it.
+//! Ordering a correct node to exit is itself a violation. A node cannot detect a rollback of its
+//! own state, so it does not act on a single accusation if another peer could confirm it.
 
 use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
@@ -21,33 +21,33 @@ const MAX_VIOLATIONS: u32 = 8;
 /// How long a violation counts against a peer.
 const WINDOW: Micros = 60_000 * MS;
 
-/// A new change can be about a ticket that has ended, but not longer ago than this, milliseconds. No message
-/// takes that long on a working link.
+/// A new delta may refer to a ticket that expired at most this long ago. No message takes this long
+/// on a working link.
 const MAX_EXPIRED_AGE_MS: u64 = 60_000;
 
-/// Something that a correct peer does not say.
+/// Behavior that a correct peer never shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtocolViolation {
     /// It is an earlier incarnation of a node that has started again.
     Stale,
     /// The sequence of its stream went backwards.
     Backwards,
-    /// It sent more changes than its stream has, by its own account.
+    /// It sent deltas beyond the stream head that it reported.
     BeyondHead,
-    /// It made a change to a ticket that had ended long before.
+    /// It changed a ticket that had expired long before.
     Expired,
     /// It wants a vote on a ticket whose view does not name this node.
     View,
-    /// It claims to have more of this node's stream than there ever was.
+    /// It acknowledged deltas that this node never created.
     Ahead,
-    /// It tells this process to exit.
+    /// It ordered this process to exit.
     Accuses,
     /// Its envelopes were refused repeatedly, for this reason.
     Envelope(&'static str),
 }
 
 impl ProtocolViolation {
-    /// The word for this in metrics.
+    /// Returns the metric label.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Stale => "stale",
@@ -62,7 +62,7 @@ impl ProtocolViolation {
     }
 }
 
-/// How many violations of one peer still count.
+/// Counts one peer's violations in the current window.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct ViolationCounter {
     window_start: Micros,
@@ -70,7 +70,7 @@ pub(crate) struct ViolationCounter {
 }
 
 impl ViolationCounter {
-    /// Adds one. Returns whether there are too many.
+    /// Records a violation and returns whether the limit is reached.
     fn record(&mut self, now: Micros) -> bool {
         if now.saturating_sub(self.window_start) > WINDOW {
             *self = Self {
@@ -99,7 +99,7 @@ impl Engine {
         }
     }
 
-    /// Ignores an incarnation from now on, and tells it to exit.
+    /// Ignores an incarnation from now on, and orders it to exit.
     pub(crate) fn fence(&mut self, member: &Member, violation: ProtocolViolation) {
         let Some(peer) = self.peers.by_member_mut(member).filter(|peer| !peer.fenced) else {
             return;
@@ -114,8 +114,9 @@ impl Engine {
         self.release_waits(member);
     }
 
-    /// A peer says that the memory of this process went back (rule 1). The process exits when most of the
-    /// present peers say so, and at least two if it knows two. Until then it refuses the message as a violation.
+    /// Handles a peer's report that this process's state was rolled back (rule 1). The process
+    /// exits once a majority of the present peers report it, and at least two if it knows two.
+    /// Until then the report is treated as a violation.
     pub(crate) fn on_accusation(&mut self, from: &Member, violation: ProtocolViolation) {
         let now = self.now.mono;
         if let Some(peer) = self.peers.by_member_mut(from) {
@@ -133,14 +134,14 @@ impl Engine {
         }
     }
 
-    /// Whether this view was never meant for this node. A view with an earlier incarnation of this node is
-    /// honest: the issuer has not heard of the restart yet.
+    /// Returns whether the view names no incarnation of this node. An earlier incarnation is
+    /// legitimate, since the issuer may not know of the restart yet.
     pub(crate) fn is_foreign_view(&self, body: &TicketBody) -> bool {
         let me = &self.config.me.node;
         !body.view.iter().any(|member| member.node == *me)
     }
 
-    /// Whether a new change is about a ticket that had ended long before.
+    /// Returns whether a ticket expired too long ago for a correct peer to change it.
     pub(crate) fn is_long_expired(&self, from: &Member, hard_expiry: u64) -> bool {
         let offset = self.clock.offset(&from.node);
         let clocks_agree =

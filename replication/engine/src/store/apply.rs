@@ -1,4 +1,4 @@
-//! How changes enter the store, and how tickets leave it at the end of their life (rules 13 and 17).
+//! Validates and applies deltas, and removes expired tickets from the store (rules 13 and 17).
 
 use crate::store::indexed::DeltaBody;
 use crate::store::record::is_idle;
@@ -9,12 +9,12 @@ use castor_proto::ticket::{BodySummary, TicketKey};
 use crate::store::record::EntryOutline;
 use crate::{Engine, EngineEvent, stats};
 
-/// Longest life that any ticket may have, milliseconds: 400 days.
+/// 400 days.
 pub(crate) const MAX_TICKET_LIFETIME_MS: u64 = 400 * 24 * 3_600_000;
 
 impl Engine {
-    /// Joins a change and updates every index. Refuses and counts a change that is too late, or whose body
-    /// does not match it.
+    /// Joins a delta and updates the indexes. Rejects and counts a delta that has expired or does
+    /// not match its body.
     pub(crate) fn apply(&mut self, entry: &Entry) -> JoinEffects {
         let Some(body) = self.validate_delta(entry) else {
             stats::increment(&self.stats.refused_entries);
@@ -23,7 +23,7 @@ impl Engine {
         self.apply_validated(entry, body)
     }
 
-    /// Joins a change that [`Self::validate_delta`] has accepted.
+    /// Joins a delta that has passed [`Self::validate_delta`].
     pub(crate) fn apply_validated(&mut self, entry: &Entry, body: DeltaBody) -> JoinEffects {
         let joined = self.indexed.join(entry, body, self.now.mono);
         stats::add(&self.stats.services_dropped, joined.services_dropped as u64);
@@ -41,14 +41,14 @@ impl Engine {
         }
     }
 
-    /// Checks a change; `None` if it is refused. The body is decoded only here.
+    /// Returns `None` if the delta is rejected. This is the only place where its body is decoded.
     pub(crate) fn validate_delta(&self, entry: &Entry) -> Option<DeltaBody> {
         if entry.kind.is_single_use() || !entry.is_valid() {
             return None;
         }
         let ticket_time = self.ticket_time();
         let tolerance = self.config.tolerance_ms;
-        // A node with a wrong clock does not refuse changes because of their time (rule 10).
+        // A node with an unsynchronized clock skips the time checks (rule 10).
         let has_time = || self.clock.is_synchronized();
         let out_of_range = entry.hard_expiry + tolerance < ticket_time
             || entry.hard_expiry > ticket_time + MAX_TICKET_LIFETIME_MS;

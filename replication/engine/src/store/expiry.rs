@@ -1,11 +1,12 @@
-//! Finds the tickets that are due for deletion with an index by second, without searching the store.
+//! An index of tickets by the second in which they are due for deletion, so that expiry needs no
+//! scan of the store.
 
 use std::collections::BTreeMap;
 
 use castor_proto::ids::TicketTime;
 use castor_proto::ticket::TicketKey;
 
-/// Most keys in one turn, so that many expiries at once do not delay requests.
+/// Keeps a burst of expiries from delaying requests.
 const MAX_KEYS_PER_BATCH: usize = 512;
 
 #[derive(Default)]
@@ -14,7 +15,7 @@ pub(crate) struct ExpiryIndex {
 }
 
 impl ExpiryIndex {
-    /// Look at this key when `at` has passed.
+    /// Makes `key` due once `at` has passed.
     pub(crate) fn schedule(&mut self, key: TicketKey, at: TicketTime) {
         self.due.entry(at / 1_000 + 1).or_default().push(key);
     }

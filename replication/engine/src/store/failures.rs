@@ -1,12 +1,14 @@
-//! Counts failed logins for the rate limits of the whole cluster (rule 25): grow-only counters, one for each process.
+//! Counts failed logins for the cluster-wide rate limits (rule 25), with one grow-only counter per
+//! process.
 //!
-//! There is one map, sorted by minute. Old counters, and those beyond the limit, are removed from its start,
-//! so nodes that have seen the same keep the same. Request handlers read it directly; only the engine writes.
+//! The counters are in one map, sorted by minute. Expired and excess counters are removed from its
+//! start, so nodes that received the same counters keep the same ones. Request handlers read the
+//! map directly; only the engine writes.
 //!
-//! Every failure goes to all peers at once, without an acknowledgement. In addition, each peer is sent all
-//! counters over and over, also those of other nodes. This makes up for lost messages, broken links and
-//! restarts. Such a walk sends 256 counters with each heartbeat, and the next one starts [`FAILURE_SYNC_INTERVAL`] after
-//! its end. So a walk starts every 10 s if there are few counters, and every 108 s if the map is full.
+//! Each failure is broadcast immediately, without acknowledgment. To recover from lost messages,
+//! broken links and restarts, each peer also gets periodic full syncs, which include other nodes'
+//! counters. A sync sends 256 counters per heartbeat, and the next starts [`FAILURE_SYNC_INTERVAL`]
+//! after it ends: every 10 s with few counters, and every 108 s with a full map.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as Slot;
@@ -25,16 +27,16 @@ use crate::config::Micros;
 use crate::membership::peers::Peer;
 use crate::{Engine, MS, stats};
 
-/// Time from the end of one walk over all counters to the start of the next one with the same peer.
+/// The pause between two full syncs of the failure counters to a peer.
 pub const FAILURE_SYNC_INTERVAL: Micros = 10_000 * MS;
 
-/// Counters in one step of a walk. There is one step for each heartbeat.
+/// The number of counters that a sync sends per heartbeat.
 const SYNC_BATCH_SIZE: usize = 256;
 
 /// The sum of all counters of one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FailureTally {
-    /// Failures that are not forgiven.
+    /// The number of failures that have not been cleared.
     pub failures: u64,
     /// When the latest of them happened.
     pub last: TicketTime,
@@ -49,7 +51,7 @@ impl FailureTally {
     }
 }
 
-/// What happened to a counter that was offered to the map.
+/// The result of joining a counter into the map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CounterJoin {
     /// It was known, or is older than everything in a full map.
@@ -59,14 +61,14 @@ enum CounterJoin {
     Evicted,
 }
 
-/// The counters of one node.
+/// One node's copy of the failed-login counters.
 #[derive(Default)]
 pub struct FailureCounters {
     counters: Mutex<BTreeMap<FailureCounterId, FailureCount>>,
 }
 
 impl FailureCounters {
-    /// The sum of the failures of this key since a moment.
+    /// Sums the failures of `key` between `since` and `now`.
     pub fn tally(&self, key: &FailureKey, since: TicketTime, now: TicketTime) -> FailureTally {
         let counters = self.lock();
         let mut tally = FailureTally::default();
@@ -88,7 +90,7 @@ impl FailureCounters {
         tally
     }
 
-    /// The sums for all keys since a moment, without those that are 0.
+    /// Returns the nonzero tallies of all keys, starting at `since`.
     pub fn tally_all(&self, since: TicketTime) -> BTreeMap<FailureKey, FailureTally> {
         let mut keys: BTreeMap<FailureKey, FailureTally> = BTreeMap::new();
         for (cell, count) in self.lock().iter() {
@@ -170,7 +172,7 @@ impl FailureCounters {
         }
     }
 
-    /// Forgives all failures of these keys. Returns the counters that changed.
+    /// Clears all failures of these keys, and returns the counters that changed.
     fn clear(&self, keys: &[FailureKey]) -> Vec<FailureCounter> {
         let mut counters = self.lock();
         let minutes = occupied_minutes(&counters);
@@ -239,7 +241,7 @@ fn cell(minute: u32, key: FailureKey, origin: [u8; 16]) -> FailureCounterId {
     }
 }
 
-/// How far a walk over all counters has come with one peer.
+/// The progress of a full sync to one peer.
 #[derive(Debug, Clone, Copy)]
 struct SyncCursor {
     /// The last counter that was sent; `None` at the start.
@@ -248,7 +250,7 @@ struct SyncCursor {
     due: Micros,
 }
 
-/// The walks with all linked peers.
+/// The sync progress of each linked peer.
 #[derive(Default)]
 pub(crate) struct FailureGossip(BTreeMap<Member, SyncCursor>);
 
@@ -287,7 +289,7 @@ impl FailureGossip {
 }
 
 impl Engine {
-    /// A login failed on this node.
+    /// Counts a login that failed on this node.
     pub(crate) fn record_failure(&mut self, keys: &[FailureKey]) {
         let ticket_time = self.ticket_time();
         let (minute, origin) = (minute_of(ticket_time), self.config.me.incarnation);
@@ -306,7 +308,7 @@ impl Engine {
         self.broadcast_failures(&counters);
     }
 
-    /// Forgives all failures of these keys, on all nodes.
+    /// Clears the failures of these keys on all nodes.
     pub(crate) fn clear_failures(&mut self, keys: &[FailureKey]) {
         let changed = self.store.failures().clear(keys);
         self.broadcast_failures(&changed);
@@ -326,7 +328,7 @@ impl Engine {
         }
     }
 
-    /// Whether a peer has counters. Those with the first wire version do not.
+    /// Wire version 1 has no failure counters.
     fn accepts_failure_counters(&self, peer: &Peer) -> bool {
         peer.is_reachable() && peer.wire.unwrap_or(self.config.wire) >= WireVersion::V2
     }
@@ -335,7 +337,7 @@ impl Engine {
     pub(crate) fn on_failures(&mut self, counters: &[FailureCounter]) {
         let minutes = self.failure_minutes();
         for (id, count) in counters {
-            // A node with a wrong clock does not refuse counters because of their time (rule 10).
+            // A node with an unsynchronized clock skips the time check (rule 10).
             if minutes.contains(&id.minute) || !self.clock.is_synchronized() {
                 let limit = self.config.max_failure_counters;
                 let outcome = self.store.failures().join(*id, *count, limit);
@@ -350,14 +352,15 @@ impl Engine {
         }
     }
 
-    /// The minutes whose failures count, including the next one, because clocks may differ a little.
+    /// Returns the minutes whose counters are kept. The next minute is included to allow for clock
+    /// skew.
     fn failure_minutes(&self) -> RangeInclusive<u32> {
         let ticket_time = self.ticket_time();
         let earliest = ticket_time.saturating_sub(self.config.failure_retention_ms);
         minute_of(earliest)..=minute_of(ticket_time + self.config.tolerance_ms + MINUTE_MS)
     }
 
-    /// Deletes old counters, and sends every peer the next ones of its walk.
+    /// Deletes expired counters, and sends each peer the next batch of its sync.
     pub(crate) fn sync_failures(&mut self) {
         if self.clock.is_synchronized() {
             self.store.failures().retain_minutes(self.failure_minutes());

@@ -13,7 +13,7 @@ use crate::store::expiry::ExpiryIndex;
 use crate::store::record::EntryOutline;
 use crate::{Config, Micros, TicketStore};
 
-/// The body in a change.
+/// What a validated delta does to the ticket's body.
 pub(crate) enum DeltaBody {
     /// There is none, or the store has it already.
     Unchanged,
@@ -60,12 +60,14 @@ impl IndexedStore {
         self.expiry.is_due(ticket_time)
     }
 
-    /// Some entries that may have expired. Each must go to [`Self::remove_if`].
+    /// Returns a batch of keys that may have expired. The caller must pass each to
+    /// [`Self::remove_if`].
     pub(crate) fn take_due(&mut self, ticket_time: TicketTime) -> Vec<TicketKey> {
         self.expiry.take_due(ticket_time)
     }
 
-    /// Deletes an entry if `is_over` accepts it, and returns whether it did. Otherwise it becomes due again later.
+    /// Deletes the entry if `is_expired` holds, and otherwise reschedules it. Returns whether it
+    /// was deleted.
     pub(crate) fn remove_if(
         &mut self,
         key: TicketKey,
@@ -131,7 +133,8 @@ impl IndexedStore {
         }
     }
 
-    /// Sets when to look at an entry again: at its end, or when it has been idle long enough to be deleted.
+    /// Schedules the entry for its hard expiry or the end of its idle grace period, whichever is
+    /// first.
     fn schedule_expiry(&mut self, key: TicketKey) {
         let Some(entry) = self.store.outline(&key) else {
             return;
@@ -161,15 +164,15 @@ impl IndexedStore {
         self.expiry.schedule(key, at);
     }
 
-    /// Computes all digests anew, because another ticket time has started and digests are finer for tickets
-    /// that end soon.
+    /// Needed after the ticket time has changed, because tickets that expire soon have finer
+    /// digests.
     pub(crate) fn recompute_all_digests(&mut self, ticket_time: TicketTime) {
         for shard in 0..=u8::MAX {
             self.recompute_digests(shard, ticket_time);
         }
     }
 
-    /// Computes the digests of a shard anew. Returns whether they were right.
+    /// Recomputes the digests of a shard, and returns whether they were correct.
     pub(crate) fn recompute_digests(&mut self, shard: u8, ticket_time: TicketTime) -> bool {
         let tickets = self.store.shard_keys(shard);
         let tickets = tickets
@@ -178,8 +181,8 @@ impl IndexedStore {
         self.digests.recompute(shard, ticket_time, tickets)
     }
 
-    /// Whether the maintained digests match the store. Searches the whole store, so use it only in tests and
-    /// when something looks wrong.
+    /// Returns whether the incremental digests match the store. Scans the whole store, so use it
+    /// only for tests and diagnostics.
     pub(crate) fn verify_digests(&self) -> bool {
         (0..=255).all(|shard| {
             let mut recomputed: BTreeMap<u32, u128> = BTreeMap::new();

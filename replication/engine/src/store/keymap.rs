@@ -1,4 +1,4 @@
-//! Maps by ticket key.
+//! A hash map keyed by ticket key.
 
 use std::hash::{BuildHasherDefault, Hasher};
 

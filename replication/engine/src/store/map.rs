@@ -1,9 +1,9 @@
-//! The sessions and proxy-granting tickets of a node, in a concurrent map that request handlers read
-//! directly.
+//! The sessions and proxy-granting tickets of a node, in a concurrent map that request handlers
+//! read directly.
 //!
-//! Only the engine writes, and only by joining (rule 13), so a reader waits at most for the join of one
-//! entry. Readers get copies; no guard leaves this module. Service and proxy tickets are not here but in the
-//! engine, because nobody may use them without a claim.
+//! Only the engine writes, and only by joining (rule 13), so a reader waits at most for the join of
+//! one entry. Readers get copies; no guard leaves this module. Service and proxy tickets are kept
+//! in the engine instead, because using one requires a claim.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -69,7 +69,7 @@ impl StoreGauges {
 /// Whether a ticket can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TicketLiveness {
-    /// It can.
+    /// The ticket is valid.
     Live,
     /// It was not used for longer than its idle limit, as far as this node knows (rule 17).
     Idle,
@@ -77,7 +77,7 @@ pub enum TicketLiveness {
     Expired,
     /// Logged out, ended by an operator, or replaced.
     Destroyed,
-    /// It has a field that must be understood and that this release does not know. Another node may know it.
+    /// It has a critical field that this release does not know. Another node may support it.
     Unsupported,
 }
 
@@ -90,7 +90,7 @@ pub struct StoredTicket {
     pub last_used: TicketTime,
     /// Why it was destroyed, if it was.
     pub destroyed: Option<DestroyReason>,
-    /// Whether this release knows every field that must be understood.
+    /// Whether this release knows all of its critical fields.
     pub is_understood: bool,
 }
 
@@ -118,15 +118,15 @@ pub(crate) struct EntryChange {
     /// The digest before (0 for a new entry) XOR the digest after.
     pub(crate) digest_xor: u128,
     pub(crate) hard_expiry: TicketTime,
-    /// The old end, if a body or tombstone has moved it.
+    /// The previous hard expiry, if the join changed it.
     pub(crate) old_expiry: Option<TicketTime>,
     pub(crate) old_digest: u128,
     pub(crate) new_digest: u128,
 }
 
-/// The concurrent map.
+/// The concurrent map of reusable tickets.
 pub struct TicketStore {
-    /// Boxed, because a table reserves more places than it uses.
+    /// Boxed, because a table allocates more slots than it uses.
     shards: Vec<Table<Box<PackedEntry>>>,
     urls: SharedUrls,
     digest_key: [u8; 32],
@@ -134,10 +134,9 @@ pub struct TicketStore {
     failures: FailureCounters,
     /// Ticket time minus the driver's monotonic time, milliseconds (rule 10).
     clock_base: AtomicI64,
-    /// The difference between dates and ticket time, milliseconds.
+    /// Wall time minus ticket time, in milliseconds.
     wall_offset: AtomicI64,
     user_index: UserIndex,
-    /// How far the upgrade of the cluster has come.
     upgrade: AtomicU64,
     /// The numbers of the fields that this release understands.
     known_fields: &'static [u16],
@@ -166,14 +165,14 @@ impl TicketStore {
         }
     }
 
-    /// The same store in a release that understands these fields.
+    /// Replaces the set of fields that this release understands.
     #[must_use]
     pub fn with_fields(mut self, fields: &'static [u16]) -> Self {
         self.known_fields = fields;
         self
     }
 
-    /// How far the upgrade of the cluster has come.
+    /// Returns the upgrade state of the cluster.
     pub fn upgrade(&self) -> UpgradeState {
         let all = UpgradeState::ALL.into_iter();
         let mut all = all.filter(|upgrade| *upgrade as u64 == self.upgrade.load(Relaxed));
@@ -184,10 +183,11 @@ impl TicketStore {
         self.upgrade.store(upgrade as u64, Relaxed);
     }
 
-    /// Whether a ticket, cookie or form may have these fields now.
+    /// Checks that these fields may currently be written to a ticket, cookie or form.
     ///
     /// # Errors
-    /// [`FieldError::TooEarly`] while an older release may have to read it, or [`FieldError::NotUnderstood`].
+    /// [`FieldError::TooEarly`] while an older release may have to read them, or
+    /// [`FieldError::NotUnderstood`].
     pub fn check_writable(&self, fields: &Fields) -> Result<(), FieldError> {
         if !fields.is_empty() && self.upgrade() == UpgradeState::Open {
             return Err(FieldError::TooEarly);
@@ -198,7 +198,7 @@ impl TicketStore {
         Ok(())
     }
 
-    /// Whether this release knows every field that must be understood.
+    /// Returns whether this release knows all critical fields in `fields`.
     pub fn understands(&self, fields: &Fields) -> bool {
         fields.are_understood(self.known_fields)
     }
@@ -209,7 +209,7 @@ impl TicketStore {
         self.find_sessions(principal, |owner| owner.principal == principal)
     }
 
-    /// The same for the sessions that have this among their [aliases](SessionOwner::ALIASES).
+    /// Like `sessions_of`, but matches the session's [aliases](SessionOwner::ALIASES).
     pub fn sessions_with_alias(&self, alias: &str) -> Vec<TicketKey> {
         self.find_sessions(alias, |owner| owner.aliases.contains(&alias))
     }
@@ -231,8 +231,8 @@ impl TicketStore {
         sessions.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// Whether [`TicketStore::sessions_of`] may return more than `most` sessions. Looks at no session, so it is fast;
-    /// "no" is certain, and "yes" nearly always right.
+    /// Returns whether [`TicketStore::sessions_of`] may return more than `limit` sessions. It reads
+    /// only the index, so it is fast, but has rare false positives.
     pub fn may_have_more_sessions(&self, principal: &str, limit: usize) -> bool {
         let scan_limit = limit.saturating_add(1);
         self.user_index
@@ -279,7 +279,7 @@ impl TicketStore {
         time.max(0) as u64
     }
 
-    /// The date and time that users and services are told for a moment of ticket time.
+    /// Converts ticket time to the wall time that users and services see.
     pub fn to_wall_time(&self, time: TicketTime) -> WallMs {
         time.saturating_add_signed(self.wall_offset.load(Relaxed))
     }
@@ -394,7 +394,7 @@ impl TicketStore {
         }
     }
 
-    /// The keys of a shard with their ends and digests, sorted.
+    /// Returns the key, expiry and digest of each entry in a shard, sorted.
     pub(crate) fn shard_keys(&self, shard: u8) -> Vec<(TicketKey, TicketTime, u128)> {
         let Some(table) = self.shards.get(usize::from(shard)) else {
             return Vec::new();
@@ -404,8 +404,8 @@ impl TicketStore {
         keys
     }
 
-    /// Joins a change. This is the only way to change the store. To find out whether this change has
-    /// destroyed or decided a ticket, read the result; never look before.
+    /// Joins a delta. All updates go through here. To find out whether this delta destroyed or
+    /// decided a ticket, use the result; checking beforehand is a race.
     pub(crate) fn join(&self, delta: &Entry) -> EntryChange {
         let create = || Box::new(PackedEntry::new(delta.kind, delta.hard_expiry));
         self.table(&delta.key)
@@ -472,14 +472,13 @@ impl TicketStore {
         tables.sum::<i64>() + urls + self.user_index.recount_bytes()
     }
 
-    /// Removes a ticket without telling the engine, as a defect of memory or of this program would. For tests
-    /// that must find it.
+    /// Removes a ticket behind the engine's back, to simulate a bug or memory fault in tests.
     #[doc(hidden)]
     pub fn inject_loss(&self, key: &TicketKey) -> bool {
         self.remove_if(key, |_| true).is_some()
     }
 
-    /// Deletes an entry if `over` accepts its present state. Returns its end and digest.
+    /// Deletes an entry if `predicate` holds for its current state. Returns its expiry and digest.
     pub(crate) fn remove_if(
         &self,
         key: &TicketKey,
@@ -496,7 +495,8 @@ impl TicketStore {
     }
 
     pub(crate) fn is_any_destroyed(&self, ancestors: &[TicketKey]) -> bool {
-        // Rule 14: this is computed from the ancestors. Nobody needs to know the tickets of a session.
+        // Rule 14: validity is derived from the ancestors, so no list of a session's tickets is
+        // needed.
         ancestors.iter().any(|key| self.is_destroyed(key))
     }
 
@@ -505,8 +505,8 @@ impl TicketStore {
         body.ancestors.iter().find(unknown).copied()
     }
 
-    /// The entries for the first of some keys, as many as fit into a message, and how many keys they cover
-    /// (at least one). A key whose entry was deleted meanwhile is covered without an entry.
+    /// Returns the entries for as long a prefix of `keys` as fits into a message, and the length of
+    /// that prefix (at least one). Keys of deleted entries are skipped.
     pub(crate) fn entries_within(
         &self,
         keys: &[TicketKey],

@@ -1,9 +1,9 @@
-//! Packs ticket ids into two thirds of their bytes, because the store keeps one for every visited
-//! application.
+//! Packs ticket ids into two thirds of their size, because the store keeps one for every visited
+//! service.
 //!
-//! The usual id is packed as its kind, its sequence, and six bits for each other character. Any other text is
-//! kept as it is. Guarantees: unpacking returns the text that was packed. Only the memory of this process has
-//! this form, so any version may change it.
+//! A standard id is packed as its kind, its sequence number, and six bits for each other character.
+//! Any other text is stored verbatim, so packing is lossless. The format exists only in memory, and
+//! any release may change it.
 
 use castor_proto::text::all_bytes;
 use castor_proto::ticket::TicketKind;
@@ -17,12 +17,11 @@ const MIDDLE_LEN: usize = 35;
 /// Number of characters in the tag of a node.
 const TAG_LEN: usize = 4;
 
-/// Room for them with five tags, in whole groups of four.
+/// The middle part and five tags, rounded up to a multiple of four.
 const MAX_CHARACTERS: usize = (MIDDLE_LEN + 5 * TAG_LEN).next_multiple_of(4);
-/// Length of a sequence, in bytes.
 const SEQUENCE_BYTES: usize = 3;
 
-/// The parts of a usual id.
+/// The parts of a standard id.
 struct ParsedId<'a> {
     kind: u8,
     tags: u8,

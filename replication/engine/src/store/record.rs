@@ -1,8 +1,9 @@
-//! An entry in the form in which the store keeps it: 64 bytes, the body, and the services in one piece.
+//! The compact form in which the store keeps an entry: 64 bytes, the body, and one allocation for
+//! the services.
 //!
-//! The memory for one session limits the size of a cluster, so nothing is stored twice: the table has the
-//! key, and the lists are packed. [`PackedEntry::to_entry`] makes an [`Entry`] from it. Guarantees: joining gives the
-//! same as [`Entry::join`], and the digest is that of the entry.
+//! Memory per session limits the capacity of a cluster, so nothing is stored twice: the key is only
+//! in the table, and the lists are packed. [`PackedEntry::to_entry`] unpacks it into an [`Entry`].
+//! Joining gives the same result and digest as [`Entry::join`].
 
 use std::sync::Arc;
 
@@ -16,11 +17,11 @@ use castor_proto::ticket::{TicketKey, TicketKind};
 use crate::store::urls::SharedUrls;
 use crate::store::visits::PackedVisits;
 
-/// The memory of an entry beside its record, body and lists, in bytes: its place in the table (25 bytes, of
-/// which a half to seven eighths are in use) and in the index of expiries.
+/// An entry's slots in the table (25 bytes, at a load factor of 1/2 to 7/8) and in the expiry
+/// index.
 const INDEX_OVERHEAD_BYTES: usize = 72;
 
-/// What an allocation takes in addition to the requested size, in bytes, as estimated.
+/// An estimate of what an allocation takes beyond its requested size.
 const ALLOCATION_OVERHEAD_BYTES: usize = 24;
 
 /// A time in six bytes, which is enough for 8,900 years.
@@ -85,7 +86,7 @@ pub(crate) fn is_idle(idle_ms: u64, last_used: TicketTime, now: TicketTime) -> b
 }
 
 impl PackedEntry {
-    /// A record that knows only its kind and end.
+    /// Creates an entry that has only a kind and an expiry.
     pub(crate) fn new(kind: TicketKind, hard_expiry: TicketTime) -> Self {
         Self {
             digest: [0; 16],
@@ -138,7 +139,6 @@ impl PackedEntry {
         }
     }
 
-    /// The entry without its lists.
     fn to_entry_without_lists(&self, key: TicketKey) -> Entry {
         let mut entry = Entry::bottom(key, self.kind, self.hard_expiry());
         entry.body.clone_from(&self.body);
@@ -148,7 +148,6 @@ impl PackedEntry {
         entry
     }
 
-    /// Makes the whole entry.
     pub(crate) fn to_entry(&self, key: TicketKey, urls: &SharedUrls) -> Entry {
         let mut entry = self.to_entry_without_lists(key);
         if self.lists.len() > 0 {
@@ -177,8 +176,8 @@ impl PackedEntry {
         self.lists.last_stamp()
     }
 
-    /// Joins a change and updates the digest. The second number in the result says by how many bytes the
-    /// shared URLs grew, as estimated.
+    /// Joins a delta and updates the digest. Also returns the estimated growth of the shared URLs
+    /// in bytes.
     pub(crate) fn join(
         &mut self,
         change: &Entry,
@@ -295,7 +294,7 @@ mod tests {
     }
 
     prop_compose! {
-        /// A change of one of four tickets, with up to `most` services.
+        /// A delta for one of four tickets, with up to `max_services` services.
         fn change(max_services: usize)(
             id in 0..4u8,
             hard_expiry in 900..1_000u64,
@@ -320,7 +319,7 @@ mod tests {
         }
     }
 
-    /// Joins changes into a store, and into plain entries by the rule alone, and compares the two.
+    /// Applies deltas to a store and to plain entries, and compares the results.
     fn assert_matches_model(changes: Vec<(Entry, bool)>) {
         let store = TicketStore::new(DIGEST_KEY);
         let mut model: Vec<Entry> = Vec::new();

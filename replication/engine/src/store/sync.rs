@@ -1,9 +1,10 @@
-//! Everything that threads share, in one place, so that tests can replace it by a checker of schedules.
+//! The synchronization primitives of the store, in one place so that tests can substitute
+//! shuttle's.
 //!
-//! In the product a [`Table`] is a `DashMap`, and the atomics are those of the standard library. With the
-//! feature `shuttle`, which only `races.rs` uses, both are shuttle's, and the thread may switch at every
-//! access. Guarantees: each method of a table is atomic for its entry. No guard leaves this file, so nobody can
-//! decide about an entry in two steps by mistake.
+//! In production a [`Table`] is a `DashMap`, and the atomics come from the standard library. With
+//! the `shuttle` feature, which only `races.rs` uses, threads may switch at every access. Each
+//! table method is atomic for its entry. No guard leaves this module, which prevents accidental
+//! check-then-act races.
 
 #[cfg(not(feature = "shuttle"))]
 pub(crate) use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -42,12 +43,12 @@ mod production {
             ))
         }
 
-        /// Calls `look` with an entry.
         pub(crate) fn read<R>(&self, key: &TicketKey, f: impl FnOnce(&V) -> R) -> Option<R> {
             self.0.get(key).map(|value| f(&value))
         }
 
-        /// Changes an entry. If there is none, `fresh` makes it first, and `change` is told so.
+        /// Updates an entry, calling `create` first if it is missing. The second argument of
+        /// `change` is true for a new entry.
         pub(crate) fn upsert<R>(
             &self,
             key: TicketKey,
@@ -61,7 +62,6 @@ mod production {
             change(slot.value_mut(), inserted)
         }
 
-        /// Removes an entry if `right` accepts its present state.
         pub(crate) fn remove_if(
             &self,
             key: &TicketKey,
@@ -72,7 +72,7 @@ mod production {
                 .map(|(_, value)| value)
         }
 
-        /// Calls `look` with every entry. Each entry is consistent, but they may be of different moments.
+        /// Maps all entries. Each is read atomically, but the result is not a snapshot.
         pub(crate) fn map_all<R>(&self, f: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
             let item = self.0.iter();
             item.map(|item| f(item.key(), item.value())).collect()
@@ -101,7 +101,7 @@ mod checked {
     use castor_proto::ticket::TicketKey;
     use shuttle::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
-    /// Like the table of the product, with shuttle's lock around each access.
+    /// Like the production table, with shuttle's lock around each access.
     pub(crate) struct Table<V>(Mutex<BTreeMap<TicketKey, V>>);
 
     impl<V> Table<V> {
@@ -152,7 +152,7 @@ mod checked {
         }
     }
 
-    /// Like that of the product.
+    /// Like the production lock.
     #[derive(Default)]
     pub(crate) struct Lock<V>(RwLock<V>);
 

@@ -1,9 +1,9 @@
-//! URLs of services that many sessions share, each stored once.
+//! Interns the service URLs that many sessions share.
 //!
-//! Many users visit few services. The part of a URL before its query is stored here with its
-//! [`ServiceKey`], and sessions store only a small number for it. Guarantees: there are at most [`MAX_URLS`]
-//! URLs of at most [`MAX_URL_BYTES`] bytes, and each is deleted with the last session that uses it. A session
-//! stores any other URL itself.
+//! Many users visit the same few services. The part of a URL before its query is stored here with
+//! its [`ServiceKey`], and sessions store only a small id. The table holds at most [`MAX_URLS`]
+//! URLs of up to [`MAX_URL_BYTES`] bytes, each reference-counted. Sessions store any other URL
+//! inline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,11 @@ use castor_proto::delta::ServiceKey;
 
 use crate::store::sync::Lock;
 
-/// Most URLs in this table.
 const MAX_URLS: usize = 16_384;
 
-/// Longest URL in this table, in bytes.
 const MAX_URL_BYTES: usize = 512;
 
-/// What a URL takes in addition to its text, in bytes, as estimated: its places in two maps, and the
-/// allocation.
+/// The estimated cost of a URL beyond its text: its slots in two maps, and the allocation.
 const URL_OVERHEAD_BYTES: usize = 112;
 
 struct InternedUrl {
@@ -36,7 +33,7 @@ pub(crate) struct SharedUrls(Lock<UrlTable>);
 pub(crate) struct UrlTable {
     ids: BTreeMap<ServiceKey, u32>,
     urls: BTreeMap<u32, InternedUrl>,
-    /// Numbers that were in use and are free again.
+    /// Ids available for reuse.
     free: BTreeSet<u32>,
     /// Estimated bytes of all URLs.
     bytes: i64,
@@ -65,12 +62,11 @@ pub(crate) fn split(url: &str) -> (&str, &str) {
 }
 
 impl UrlTable {
-    /// The key and the text for a number.
     pub(crate) fn get(&self, id: u32) -> Option<(ServiceKey, &str)> {
         self.urls.get(&id).map(|url| (url.key, &*url.text))
     }
 
-    /// Adds a use of a URL and returns its number; `None` if the URL is not stored here.
+    /// Adds a reference to a URL and returns its id, or `None` if it cannot be interned.
     pub(crate) fn intern(&mut self, key: ServiceKey, text: &str) -> Option<u32> {
         if let Some(id) = self.ids.get(&key) {
             let url = self.urls.get_mut(id)?;
@@ -97,7 +93,7 @@ impl UrlTable {
         Some(id)
     }
 
-    /// Removes a use.
+    /// Drops a reference, and deletes the URL with the last one.
     pub(crate) fn release(&mut self, id: u32) {
         let Some(url) = self.urls.get_mut(&id) else {
             return;
@@ -116,8 +112,8 @@ impl UrlTable {
         }
     }
 
-    /// Estimated bytes of a URL if it has only one use; 0 if it has more. This is what its first use adds and
-    /// its last one frees.
+    /// Returns the estimated size of a URL if it has exactly one reference, and otherwise 0. The
+    /// first reference allocates this much and the last frees it.
     pub(crate) fn exclusive_bytes(&self, id: u32) -> i64 {
         let url = self.urls.get(&id).filter(|url| url.ref_count == 1);
         url.map_or(0, InternedUrl::bytes)
@@ -128,7 +124,7 @@ impl UrlTable {
         (self.urls.len(), self.bytes)
     }
 
-    /// The estimated bytes of all URLs, computed anew.
+    /// Recomputes the estimated size of all URLs.
     pub(crate) fn recount_bytes(&self) -> i64 {
         self.urls.values().map(InternedUrl::bytes).sum()
     }

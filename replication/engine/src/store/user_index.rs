@@ -1,8 +1,9 @@
-//! An index of the sessions of each user, so that nobody has to walk the store for them.
+//! An index from users to their sessions, which avoids scanning the store.
 //!
-//! Only the engine writes to it, for each session that starts or ends, so it has exactly the live sessions of
-//! the store. A user is a short digest here, to keep the index small: now and then two users share one,
-//! so [`crate::TicketStore::sessions_of`] compares the names. The aliases of a session are in the index as further names.
+//! The engine updates it whenever a session starts or ends, so it holds exactly the live sessions.
+//! To keep it small, users are identified by a short hash. Hashes can collide, so
+//! [`crate::TicketStore::sessions_of`] compares the names. A session is also indexed under each of
+//! its aliases.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -25,7 +26,8 @@ const SESSION_BYTES: i64 = 38;
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct IndexEntry([u8; USER_HASH_BYTES + KEY_BYTES]);
 
-/// The order of the bytes. The first eight nearly always decide, and need no call of `memcmp`.
+/// Byte order. The first eight bytes almost always differ, and comparing them avoids a call to
+/// `memcmp`.
 impl Ord for IndexEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         let head = |entry: &Self| entry.0.first_chunk().copied().map(u64::from_be_bytes);
@@ -52,7 +54,7 @@ impl UserIndex {
         }
     }
 
-    /// A session with this body has started or ended. Returns by how many bytes the index grew.
+    /// Adds or removes a session. Returns the change in the index's size in bytes.
     pub(crate) fn update(&self, session: TicketKey, body: &[u8], started: bool) -> i64 {
         let Some(owner) = SessionOwner::decode(body) else {
             return 0;
@@ -69,7 +71,7 @@ impl UserIndex {
         change(owner.principal) + owner.aliases.into_iter().map(change).sum::<i64>()
     }
 
-    /// The sessions of everybody with the digest of this user, at most `most`.
+    /// Returns up to `limit` sessions whose user has the same hash as `principal`.
     pub(crate) fn candidate_sessions(&self, principal: &str, limit: usize) -> Vec<TicketKey> {
         let (set, user_hash) = self.locate(principal);
         let range =
@@ -83,7 +85,7 @@ impl UserIndex {
         })
     }
 
-    /// Estimated bytes, counted anew.
+    /// Recomputes the estimated size.
     pub(crate) fn recount_bytes(&self) -> i64 {
         let sizes = self.sets.iter().map(|set| set.read(BTreeSet::len));
         sizes.sum::<usize>() as i64 * SESSION_BYTES
@@ -154,7 +156,6 @@ mod tests {
         entry
     }
 
-    /// What a search of the whole store would find.
     fn scan_sessions(store: &TicketStore, user: u8) -> Vec<TicketKey> {
         let mut found = Vec::new();
         store.visit(TicketKind::Tgt, &mut |entry| {
@@ -218,7 +219,7 @@ mod tests {
         let (ada, bob) = (entry(1, 0, 1_000), entry(2, 1, 1_000));
         store.join(&ada);
         store.join(&bob);
-        // Puts the session of the one beside that of the other, as equal digests would.
+        // Simulate a collision by indexing Bob's session under Ada's hash.
         let (set, user_hash) = store.user_index().locate("person0");
         set.write(|entries| entries.insert(index_entry(user_hash, bob.key.0)));
         assert_eq!(store.user_index().candidate_sessions("person0", 9).len(), 2);

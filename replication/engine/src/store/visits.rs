@@ -1,9 +1,9 @@
-//! The services of a session, both visited and told, packed into one piece of memory.
+//! Packs a session's visited services, and those notified of its logout, into one allocation.
 //!
-//! A visit consists of its stamp, the number of a URL that many sessions share (or its key and the whole
-//! URL), the rest of the URL, and the packed ticket id: usually 49 bytes. Joining follows the rule in
-//! [`castor_proto::delta`], but works on the packed form. Guarantees: reading returns what was written. Visits
-//! that a change does not affect are copied unchanged. Each stored number counts as one use of its URL.
+//! A visit consists of its timestamp, the id of an interned URL (or the service key and the whole
+//! URL), the rest of the URL, and the packed ticket id: usually 49 bytes. Joining follows the rules
+//! in [`castor_proto::delta`], but works on the packed form and copies unaffected visits unchanged.
+//! Each stored id holds one reference to its URL.
 
 use std::cmp::Ordering;
 
@@ -13,20 +13,19 @@ use castor_proto::ids::{ClaimId, TicketTime};
 use crate::store::packed_id;
 use crate::store::urls::{self, UrlTable};
 
-/// Flags above the stamp: the URL is stored as a number; more text follows it.
+/// Flags in the bits above the timestamp.
 const FLAG_INTERNED: u64 = 1 << 46;
 const FLAG_HAS_SUFFIX: u64 = 1 << 47;
 const STAMP_MASK: u64 = FLAG_INTERNED - 1;
 
-/// Length of a stamp with its flags, and of a number, in bytes.
+/// The length of a timestamp including its flags.
 const STAMP_BYTES: usize = 6;
 const URL_ID_BYTES: usize = 3;
 
-/// The packed visits, told services and decision; empty if there are none.
+/// The packed visits, notified services and decided claim. Empty if there are none.
 #[derive(Default)]
 pub(crate) struct PackedVisits(Box<[u8]>);
 
-/// A value for one service.
 type PerService<V> = (ServiceKey, V);
 
 /// The parts of one packed visit.
@@ -123,7 +122,7 @@ fn parse(bytes: &[u8]) -> ParsedVisits<'_> {
     parsed
 }
 
-/// A visit that is being compared: packed, or from a change.
+/// A stored or incoming visit, borrowed for comparison.
 #[derive(Clone, Copy)]
 struct VisitRef<'d, 'u> {
     stamp: TicketTime,
@@ -277,7 +276,7 @@ impl PackedVisits {
                 url_growth -= visit.release_url(table);
             }
         }
-        // This copies the bytes, because an allocator leaves a shrunk buffer in its old, larger place.
+        // Copy the bytes, because the allocator would leave a shrunk buffer in its larger block.
         self.0 = Box::from(bytes.as_slice());
         url_growth
     }
@@ -302,7 +301,7 @@ impl PackedVisits {
         visits.iter().map(|visit| visit.stamp).max().unwrap_or(0)
     }
 
-    /// The visited and the told services, unpacked.
+    /// Unpacks the visited and the notified services.
     pub(crate) fn unpack(
         &self,
         table: &UrlTable,
@@ -323,7 +322,7 @@ impl PackedVisits {
         )
     }
 
-    /// Calls `look` with the same lists, but with all texts in one buffer.
+    /// Like `unpack`, but passes the lists to `f` with all strings borrowed from one buffer.
     pub(crate) fn with_unpacked<R>(
         &self,
         table: &UrlTable,

@@ -1,5 +1,5 @@
-//! New sessions and logouts, whose answers wait until every peer concerned has acknowledged them, or until
-//! the time is up (rules 15 and 16).
+//! Delays the reply to a login or logout until the required peers have acknowledged it, or a
+//! timeout expires (rules 15 and 16).
 
 use std::sync::Arc;
 
@@ -44,8 +44,8 @@ impl Engine {
             .set(self.now.mono + self.config.ack_timeout, Timer::Acks(op_id));
     }
 
-    /// This member will never acknowledge again. Answers the commands that waited only for it, and counts it
-    /// as not reached.
+    /// Stops waiting for a member that will never acknowledge, and counts it as missing. Completes
+    /// the commands that waited only for it.
     pub(crate) fn release_waits(&mut self, member: &Member) {
         for (op, lost) in self.stream.acknowledge(member, (0, u64::MAX), true) {
             self.finish_acks(op, lost);
@@ -61,7 +61,8 @@ impl Engine {
             if let Some(peer) = self.peers.by_member_mut(member) {
                 peer.lagging = true;
             }
-            // Those that have acknowledged have the logout, so a comparison with them would bring nothing.
+            // Peers that acknowledged already have the logout, so only the missing ones need a
+            // repair.
             if matches!(op.change, AwaitedChange::Destroy { .. }) {
                 self.repair_with(member);
             }

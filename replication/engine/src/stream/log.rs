@@ -30,7 +30,7 @@ pub(crate) struct DeltaLog {
     dropped: u64,
     /// Ticket time of the latest change.
     head_at: TicketTime,
-    /// Highest sequence of a change that is more than the use of a session.
+    /// The sequence number of the latest delta that is not just a session use.
     last_urgent: u64,
     waits: BTreeMap<u64, Vec<AckWait>>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct AckWait {
     pub(crate) lost: usize,
 }
 
-/// How far a peer has come in this node's stream.
+/// A peer's position in this node's stream.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct StreamCursor {
     /// It has subscribed, and the present link can carry the stream.
@@ -111,12 +111,12 @@ impl DeltaLog {
         self.head_at
     }
 
-    /// The latest change is more than a use that other nodes know of, so it must not gather for long.
+    /// Marks the latest delta as urgent, so that it does not wait for the next heartbeat.
     pub(crate) fn mark_urgent(&mut self) {
         self.last_urgent = self.head();
     }
 
-    /// If all changes from `next` on are uses, returns since when the first of them waits.
+    /// Returns the creation time of delta `next` if neither it nor any later delta is urgent.
     pub(crate) fn deferrable_since(&self, next: u64) -> Option<Micros> {
         self.created_at(next).filter(|_| self.last_urgent < next)
     }
@@ -207,8 +207,8 @@ impl DeltaLog {
         self.waits.entry(seq).or_default().push(wait);
     }
 
-    /// A peer has everything after `start` up to `seq`. Returns the commands that now wait for no other peer,
-    /// each with the number of peers that were lost meanwhile.
+    /// Records that a peer has the deltas after `start` up to `seq`. Returns the operations that no
+    /// longer wait for any peer, each with the number of peers that it lost.
     pub(crate) fn acknowledge(
         &mut self,
         peer: &Member,
@@ -257,8 +257,8 @@ impl DeltaLog {
 }
 
 impl StreamCursor {
-    /// Skips changes that the peer has not acknowledged. Its lag stays as it is: the gap keeps it, because
-    /// the place in the stream no longer shows it.
+    /// Records that unacknowledged deltas are skipped. The gap preserves the peer's lag, which its
+    /// position no longer shows.
     pub(crate) fn record_gap(&mut self, stream: &DeltaLog, is_initial: bool) {
         let oldest = self.lag_since.or_else(|| stream.created_at(stream.tail()));
         let earlier = self.gap.map(|gap| gap.since);

@@ -58,8 +58,8 @@ impl Engine {
             return;
         }
         if head < inbound.applied {
-            // An answer that nobody asked for may be old. But if the answer to this very question reports
-            // less than was already sent, the memory of the peer went back.
+            // An unsolicited message may be stale. But if the response to this subscription reports
+            // a head below what was already received, the peer's state was rolled back.
             if !unsolicited {
                 self.report_violation(from, ProtocolViolation::Backwards);
                 self.fence(from, ProtocolViolation::Backwards);
@@ -128,10 +128,11 @@ impl Engine {
         );
     }
 
-    /// The peer sends changes beyond the next one, without having reported a gap: it was subscribed to twice,
-    /// or the report is late. This node cannot apply them, so it says again where it stands. Until the answer
-    /// arrives it applies nothing, as after a break. Otherwise changes that overtake the answer would look
-    /// like a memory that went back.
+    /// Resubscribes after deltas arrived with an unannounced gap, caused by a duplicate
+    /// subscription or a late announcement.
+    ///
+    /// Nothing is applied until the response arrives. Otherwise deltas that overtake the response
+    /// would make it look like a rollback of the peer's state.
     fn on_missing_deltas(&mut self, origin: &Member) {
         let cutoff = self.now.mono.saturating_sub(RESUBSCRIBE_DELAY);
         if let Some(peer) = self.peers.by_member_mut(origin)
@@ -177,7 +178,7 @@ impl Engine {
         count
     }
 
-    // ---- sending the own stream ---------------------------------------------------------------
+    // ---- sending this node's stream ----
 
     /// Joins a change by this node into its store and adds it to its stream. Returns the sequence.
     ///
@@ -188,8 +189,8 @@ impl Engine {
         seq
     }
 
-    /// Like [`Self::publish`], for a use of a session that the view of its ticket knows. The other nodes may
-    /// learn of it later.
+    /// Like [`Self::publish`], for a session use that the ticket's view has already recorded. The
+    /// other nodes may receive it later.
     pub(crate) fn publish_use(&mut self, entry: Entry) -> u64 {
         let Some(body) = self.validate_delta(&entry) else {
             stats::increment(&self.stats.refused_entries);
@@ -206,16 +207,16 @@ impl Engine {
     pub(crate) fn on_subscribe(&mut self, from: &Member, nonce: u64, have: u64) {
         let (head, tail) = (self.stream.head(), self.stream.tail());
         if have > head {
-            // Only a peer that has more changes can know that the memory of this node went back. It learns so
-            // from this answer, and then fences this incarnation (rule 1).
+            // Only a peer with more deltas can detect a rollback of this node's state. This
+            // response reveals it, and the peer then fences this incarnation (rule 1).
             let next = head + 1;
             self.send(from, PeerMessage::StreamStart { nonce, next, head });
             return self.on_accusation(from, ProtocolViolation::Ahead);
         }
-        // The node sends again what the ring still has. A peer that is further behind needs a bootstrap or anti-entropy. A
-        // peer that has nothing gets old changes from shards and never from a single stream, which would lack
-        // the end of a session that another node ended (rule 20). Changes that a request waits for go to
-        // every peer, because no acknowledgement covers what comes before the start of the stream.
+        // Resend what the ring still holds; a peer that is further behind needs a bootstrap or
+        // anti-entropy. A new peer gets old changes from shards, never from a single stream, which
+        // would lack logouts made on other nodes (rule 20). Deltas that a request waits for are
+        // always sent, because acknowledgments cover nothing before the start of the stream.
         let was_subscribed = |peer: &Peer| peer.out.has_subscribed && peer.is_serving();
         let newcomer = have == 0 && !self.peers.by_member(from).is_some_and(was_subscribed);
         let next = match self.stream.oldest_awaited(from) {
@@ -301,18 +302,18 @@ impl Engine {
         }
     }
 
-    /// Whether a peer learns of a use when it stores the ticket. Peers with an earlier version learn of it
-    /// only from the stream.
+    /// Returns whether the peer records a session use when it stores the ticket. Older versions get
+    /// it only from the stream.
     fn records_uses(&self, peer: &Peer) -> bool {
         peer.wire.unwrap_or(self.config.wire) >= WireVersion::V3
     }
 
-    /// Sends to every peer that has no batch under way what has gathered for it. Changes that no request
-    /// waits for gather a little longer, and uses even longer, because encrypting, signing and verifying one
-    /// change costs as much as fifty. A full batch is always sent.
+    /// Sends pending deltas to every peer that has no batch in flight. Deltas that no request waits
+    /// for are delayed briefly, and session uses longer, because encrypting, signing and verifying
+    /// one delta costs as much as fifty. A full batch is always sent.
     pub(crate) fn flush_stream(&mut self) {
         let head = self.stream.head();
-        // A node that leaves may have no later chance to send.
+        // A draining node may have no later chance to send.
         let draining = self.is_draining();
         if draining {
             self.outputs.extend(self.piggyback.drain());
@@ -358,7 +359,7 @@ impl Engine {
             self.paced_until = at;
             self.timers.set(at, Timer::Pace);
         }
-        // Peers that are equally far get the same batch, which is put together and encoded once.
+        // Peers at the same position share one batch, which is built and encoded once.
         let mut batches = BTreeMap::new();
         for member in due {
             self.send_batch(&member, head, &mut batches);
@@ -397,7 +398,8 @@ impl Engine {
             .max(peer.round_trip_timeout().min(MAX_RESEND_DELAY));
         let (in_flight, resend) = (peer.out.in_flight, peer.out.resend_delay);
         if skips {
-            // The ring no longer has what the peer lacks. The peer is told, and repairs it (rule 19).
+            // The ring has dropped deltas that the peer needs. Announce the gap so that the peer
+            // repairs it (rule 19).
             stats::increment(&self.stats.ring_overrun);
             self.send(
                 to,

@@ -1,7 +1,9 @@
-//! Messages that nobody waits for are piggybacked on the next message to the same peer, at the latest on a heartbeat.
+//! Piggybacks non-urgent messages on the next message to the same peer, at the latest on a
+//! heartbeat.
 //!
-//! A batch costs its encryption, a packet, and a wake-up on both nodes, whatever it contains. Until a decision
-//! arrives, its receiver votes on the ticket (rule 6). That is correct and costs one more round trip.
+//! Every batch costs encryption, a packet, and a wakeup on both nodes, regardless of its content.
+//! Until a delayed decision arrives, its receiver keeps voting on the ticket (rule 6), which is
+//! safe and costs one more round trip.
 
 use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
@@ -28,7 +30,8 @@ impl PiggybackQueue {
         self.waiting.push((to.clone(), message));
     }
 
-    /// All messages that wait. After the heartbeats these are the ones for peers without a link.
+    /// Removes all queued messages. After a round of heartbeats, these are the ones for peers that
+    /// did not get one.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Output> {
         self.waiting
             .drain(..)

@@ -1,5 +1,5 @@
-//! Creates sessions and proxy-granting tickets. Every peer that must know them does so before anybody uses
-//! them (rule 16).
+//! Creates sessions and proxy-granting tickets, and replicates them to the required peers before
+//! they are used (rule 16).
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
 use crate::{CreateTicketError, Engine, NewReusableTicket, Reply};
 
 impl Engine {
-    /// Whether this node may create tickets: it is bootstrapped, also again after a pause.
+    /// Returns whether this node may create tickets: it is bootstrapped, has caught up after any
+    /// pause, and is not fenced.
     pub(crate) fn in_service(&self) -> bool {
         matches!(self.phase, Phase::Ready | Phase::Draining)
             && self.bootstrap.is_done()
@@ -42,7 +43,8 @@ impl Engine {
         )
     }
 
-    /// When a new ticket ends: never later than its root. Denied if an ancestor is not live.
+    /// Returns the expiry of a new ticket, which is no later than its ancestors'. Fails if an
+    /// ancestor is not live.
     pub(crate) fn compute_expiry(
         &self,
         lifetime_ms: u64,
@@ -139,10 +141,11 @@ impl Engine {
         Ok((body, encoded.into()))
     }
 
-    /// Whether there are as many tickets of this kind as allowed, or as many tombstones.
+    /// Returns whether this kind has reached the limit on live tickets, or twice that including
+    /// tombstones.
     ///
-    /// Each kind counts separately. A proxy-granting ticket is kept until its own life is over, and those of
-    /// sessions that ended long ago must not keep anybody from logging in.
+    /// Each kind has its own limit. A proxy-granting ticket is kept until its own expiry, and those
+    /// of long-ended sessions must not block logins.
     fn is_at_ticket_limit(&self, kind: TicketKind) -> bool {
         let gauges = self.store.gauges();
         let limit = i64::try_from(self.config.max_entries).unwrap_or(i64::MAX);
@@ -160,7 +163,8 @@ impl Engine {
         limits.fold(self.config.max_bytes, u64::min)
     }
 
-    /// Whether service tickets are refused, too. They get a quarter more, so that SSO goes on in a full cluster.
+    /// Returns whether even service tickets are refused. Their limit is a quarter higher, so that
+    /// SSO keeps working in a full cluster.
     pub(crate) fn is_over_memory_limit(&self) -> bool {
         let limit = self.cluster_max_bytes();
         self.store_bytes() >= limit.saturating_add(limit / 4)

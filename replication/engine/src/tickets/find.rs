@@ -1,4 +1,4 @@
-//! Asks the other nodes what they know about a ticket (rules 8, 14 and 17).
+//! Queries the other nodes for their state of a ticket (rules 8, 14 and 17).
 
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
@@ -9,13 +9,13 @@ use crate::consensus::single_use::SingleUseBody;
 use crate::timers::Timer;
 use crate::{Engine, Reply};
 
-/// A question to all nodes about one reusable ticket.
+/// A query to all peers for one reusable ticket.
 pub(crate) struct FindOp {
     command_id: u64,
     waiting: Vec<Member>,
     wait_for_all: bool,
     found: bool,
-    /// Whether a node that is believed alive could not be asked, or did not answer.
+    /// Whether a node that is considered alive could not be queried.
     incomplete: bool,
     absent: usize,
 }
@@ -76,7 +76,7 @@ impl Engine {
         match &entry {
             Some(entry) if entry.kind.is_single_use() => self.copy_single_use(entry),
             Some(entry) => {
-                // This arrives before the stream that has it.
+                // The entry may arrive ahead of the stream that carries it.
                 let joined = self.apply(entry);
                 if joined.changed {
                     self.record_disturbance();
@@ -115,7 +115,7 @@ impl Engine {
         {
             self.store_single_use(&ticket);
         }
-        // The decision is not copied from here. The view tells it together with its age (rule 8).
+        // The decision is not copied. The view reports it together with its age (rule 8).
     }
 
     pub(crate) fn on_find_timeout(&mut self, op_id: u64) {

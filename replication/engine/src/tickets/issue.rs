@@ -124,8 +124,8 @@ impl Engine {
         SingleUseBody::encode(body).ok_or(CreateTicketError::TooLarge)
     }
 
-    /// The change of the session that a ticket causes: its last use, and the visited service. `None` if
-    /// this node does not know the session.
+    /// Builds the session delta for a new ticket: its last use and the visited service. Returns
+    /// `None` if the session is unknown here.
     fn visit_delta(&self, body: &TicketBody) -> Option<Entry> {
         let session = body.ancestors.first()?;
         let root = self.store.outline(session)?;
@@ -139,7 +139,7 @@ impl Engine {
                 ticket: body.id.as_str().to_owned(),
                 url: url.to_owned(),
             };
-            // The release before looks a service up by the plain key alone.
+            // The previous release looks up a service by the plain key only.
             let key = match self.store.upgrade() {
                 UpgradeState::Open => ServiceKey::new(registered, url),
                 UpgradeState::None | UpgradeState::Finished => used.key(registered),
@@ -149,14 +149,15 @@ impl Engine {
         Some(entry)
     }
 
-    /// Publishes this change to every node. Members that store the ticket learn of it at once, so it need not
-    /// hurry unless there are none: the visit survives the end of this node.
+    /// Publishes the visit to all nodes. The other members of the view record it when they store
+    /// the ticket, so it survives a crash of this node and is urgent only if there are no other
+    /// members.
     fn publish_visit(&mut self, body: &TicketBody) {
         let Some(mut entry) = self.visit_delta(body) else {
             return;
         };
-        // A service's newest ticket is the one with the latest stamp, even if two were issued within a
-        // millisecond. A member that stores the ticket cannot know about that.
+        // A service's newest ticket must have the highest timestamp, even if two are issued in one
+        // millisecond. The other members cannot derive an adjusted timestamp.
         let mut can_defer = body.view.len() > 1;
         for (service, used) in &mut entry.services {
             let before = self.store.last_visit_to(&entry.key, *service);
@@ -257,8 +258,8 @@ impl Engine {
         self.reissue(op);
     }
 
-    /// Rule 3: issues a new id, with the members that answered as its view, or in the end with this node
-    /// alone. The same id is never used with another view.
+    /// Retries with a new id, whose view is the members that responded, or finally this node alone.
+    /// An id is never reused with another view (rule 3).
     fn reissue(&mut self, op: IssueOp) {
         stats::increment(&self.stats.view_degraded);
         let mut view = op.holders;

@@ -16,13 +16,13 @@ struct PartialLogin {
     ticket: Option<Result<Issued, CreateTicketError>>,
 }
 
-/// The logins under way, by the number of their command.
+/// The logins in progress, by command id.
 #[derive(Default)]
 pub(crate) struct PartialLogins(BTreeMap<u64, PartialLogin>);
 
 impl PartialLogins {
-    /// Adds the result of one part. Returns the answer to the command; `None` while the other part is under
-    /// way.
+    /// Combines the two partial results of a login, returning `None` until both have arrived.
+    /// Replies to other commands pass through.
     pub(crate) fn merge_reply(&mut self, command_id: u64, part: Reply) -> Option<Reply> {
         let Some(login) = self.0.get_mut(&command_id) else {
             return Some(part);

@@ -1,4 +1,4 @@
-//! Logouts. When one is answered, no node accepts the session any more (rule 15).
+//! Destroys sessions. Once a logout is acknowledged, no node accepts the session (rule 15).
 
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::ids::TicketTime;

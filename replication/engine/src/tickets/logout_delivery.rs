@@ -1,5 +1,5 @@
-//! Single logout reaches each service even if the node that took the logout dies (rule 15b). The other nodes then
-//! choose a new owner by rendezvous hashing.
+//! Ensures that single logout reaches each service even if the logout owner dies (rule 15b). The
+//! remaining nodes then choose a new owner by rendezvous hashing.
 
 use castor_proto::delta::{Entry, ServiceKey};
 use castor_proto::ids::{Member, TicketTime};
@@ -9,20 +9,22 @@ use crate::config::Micros;
 use crate::store::keymap::KeyMap;
 use crate::{Engine, EngineEvent, MS, Reply};
 
-/// After this time (ticket time) the node that took a logout has told every service.
+/// After this long, a logout owner is assumed to have notified every service.
 const MAX_DELIVERY_MS: u64 = 600_000;
 
-/// For this long after a loss, logouts may still arrive that the lost node had sent only to some nodes.
+/// For this long after a node is lost, repairs may still deliver logouts that it had sent to only
+/// some peers.
 const LATE_LOGOUT_WINDOW: Micros = 10_000 * MS;
 
-/// Most logouts without a known owner that are taken over after one loss. Hardly any of them still needs it.
-/// If there are more, their services are never told, or cannot be.
+/// The maximum number of logouts without a known owner that are taken over per lost node. Few are
+/// normally pending; a larger number means that their services are never notified or are
+/// unreachable.
 const MAX_OWNERLESS_TAKEOVERS: usize = 512;
 
-/// Which node took the logout of which session, in case it dies before it has told all services.
+/// The owner of each recent logout, kept in case it dies before it has notified all services.
 #[derive(Default)]
 pub(crate) struct LogoutOwners {
-    /// The owner is unknown if another node passed on the logout.
+    /// The owner is unknown if the logout was relayed by another node.
     map: KeyMap<(Option<Member>, TicketTime)>,
     /// The member that was lost last, and when.
     last_lost: Option<(Member, Micros)>,
@@ -33,7 +35,8 @@ impl LogoutOwners {
         self.map.remove(key);
     }
 
-    /// The logouts of one owner, or of unknown ones, sorted, so that the order is the same on every node.
+    /// Returns the logouts of `owner`, or for `None` those without a known owner. They are sorted,
+    /// so all nodes see the same order.
     fn owned_by(&self, owner: Option<&Member>) -> Vec<TicketKey> {
         let all = self.map.iter();
         let owned = all.filter(|(_, (current, _))| current.as_ref() == owner);
@@ -44,7 +47,7 @@ impl LogoutOwners {
 }
 
 impl Engine {
-    /// Records who took a logout, even if another node passed it on before.
+    /// Records the owner of a logout, even if another node relayed the logout first.
     pub(crate) fn record_logout_owner(&mut self, key: TicketKey, owner: &Member) {
         // A refused change has no entry, so its record would never be deleted.
         if self.store.is_destroyed(&key) {
@@ -58,8 +61,8 @@ impl Engine {
         }
     }
 
-    /// Records a logout that another node passed on and whose owner is unknown. It may be hours old. If all
-    /// services have been told, there is nothing to do.
+    /// Records a relayed logout, whose owner is unknown and which may be hours old. Does nothing if
+    /// all services have been notified.
     pub(crate) fn record_pending_logout(&mut self, entry: &Entry) {
         if has_pending_logouts(entry) {
             let ticket_time = self.ticket_time();
@@ -70,8 +73,9 @@ impl Engine {
         }
     }
 
-    /// The same for a logout from a repair or an answer. Shortly after a loss, the lost node may have sent it
-    /// only to the node that passes it on, and that one may already have left it to this node.
+    /// Records a logout received through a repair or a lookup, and reassigns it if a node was just
+    /// lost. The lost node may have sent it only to the relaying peer, which may already have
+    /// assigned it to this node.
     pub(crate) fn record_repaired_logout(&mut self, entry: &Entry) {
         self.record_pending_logout(entry);
         let lost = self.logout_owners.last_lost.as_ref();
@@ -96,11 +100,11 @@ impl Engine {
         self.reply(command_id, Reply::Done);
     }
 
-    /// The entry of a session that nobody ended, if this node must tell its services when the session is
-    /// deleted now. Every node finds the same one to do this.
+    /// Returns the entry of an expiring session if this node must send its logout requests. All
+    /// nodes choose the same sender.
     ///
-    /// Peers are not asked for a later use, because an idle session is deleted only after a grace time, which
-    /// is many times the longest pause between two published uses (rule 17).
+    /// Peers are not queried for a later use, because an idle session is deleted only after a grace
+    /// period that is many times the longest interval between published uses (rule 17).
     pub(crate) fn expiry_logout(&self, key: &TicketKey) -> Option<Box<Entry>> {
         if !self.config.logout_on_expiry
             || self.peers.rendezvous(&self.config.me, key) != self.config.me
@@ -112,8 +116,7 @@ impl Engine {
         is_pending.then(|| Box::new(entry))
     }
 
-    /// When a member is gone, this finds the node that continues with the logouts that it took, or may have
-    /// taken.
+    /// Reassigns the logouts that a lost member owned or may have owned.
     pub(crate) fn take_over_logouts(&mut self, gone: &Member) {
         if !self.peers.is_gone(gone) {
             return;

@@ -1,12 +1,14 @@
-//! The refresh tokens of one grant (rule 37).
+//! Refresh token rotation (rule 37).
 //!
-//! A client presents a refresh token to get new access tokens, and gets the next refresh token with them. The tokens of a
-//! grant are numbered, and any node can make the one with a number, so two nodes that replace a token at the same time give the
-//! same answer. The grant is a proxy-granting ticket. Its [`Entry::refresh_state`] has the
-//! number of its newest token and the moment when that became the newest. Both only grow.
+//! The tokens of a grant are numbered, and any node can derive the token for a number, so two nodes
+//! that rotate a token at the same time give the same response. The grant is a proxy-granting
+//! ticket. Its [`Entry::refresh_state`] holds the number of the current token and the time when it
+//! became current. Both only increase.
 //!
-//! Guarantees: an answer that got lost is repeated for [`Config::refresh_grace_ms`](crate::Config::refresh_grace_ms). Whoever shows a token
-//! later than that after it was replaced ends the grant, because two have it. Does not: make tokens, or check who shows them.
+//! In case a response was lost, the previous token is still accepted for
+//! [`Config::refresh_grace_ms`](crate::Config::refresh_grace_ms). Later reuse means that two
+//! parties hold the token, and destroys the grant. The caller creates the tokens and authenticates
+//! the client.
 
 use castor_proto::delta::RefreshState;
 use castor_proto::delta::{DestroyReason, Entry};
@@ -26,7 +28,6 @@ struct CurrentToken {
 }
 
 impl CurrentToken {
-    /// What the entry says.
     fn from_entry(entry: &Entry) -> Option<Self> {
         let body = entry.body.as_ref()?;
         let state = entry.refresh_state();
@@ -36,9 +37,11 @@ impl CurrentToken {
         })
     }
 
-    /// What is the newest token after one was shown; `None` if the shown one was replaced too long ago.
+    /// Returns the current token after `presented` is used, or `None` if `presented` was replaced
+    /// too long ago.
     fn rotate(self, presented: u64, ticket_time: TicketTime, config: &Config) -> Option<Self> {
-        // Tokens cannot be made up. So another node has made this one, and this node has not heard of it.
+        // Tokens cannot be forged, so another node issued this one and its delta has not arrived
+        // yet.
         if presented > self.number {
             return Some(Self {
                 number: presented,
@@ -47,8 +50,8 @@ impl CurrentToken {
         }
         let age = ticket_time.saturating_sub(self.since);
         match self.number - presented {
-            // A token is replaced only when no answer with it is repeated any more, on any clock. So the one before the last was
-            // replaced long ago, and this node need not remember when.
+            // Rotate only after the previous token's grace period has ended on every clock. Any
+            // older token was then replaced long ago, and its time need not be stored.
             0 if age > config.refresh_grace_ms + 2 * config.tolerance_ms => Some(Self {
                 number: self.number + 1,
                 since: ticket_time,
@@ -61,7 +64,8 @@ impl CurrentToken {
 }
 
 impl Engine {
-    /// Records a use. Nobody waits for the peers: a node asks them before it refuses a ticket as idle.
+    /// Records a use without waiting for acknowledgments. A node queries its peers before it
+    /// rejects a ticket as idle.
     pub(crate) fn touch(&mut self, command_id: u64, key: TicketKey) {
         if let Some(outline) = self.store.outline(&key) {
             let mut delta = Entry::bottom(key, outline.kind, outline.hard_expiry);
@@ -71,7 +75,7 @@ impl Engine {
         self.reply(command_id, Reply::Done);
     }
 
-    /// Answers which token follows the one that was shown, or ends the grant.
+    /// Replies with the successor of the presented token, or destroys the grant on reuse.
     pub(crate) fn refresh(&mut self, command_id: u64, key: TicketKey, presented: u64) {
         let ticket_time = self.ticket_time();
         let entry = self.store.entry(&key);
@@ -92,7 +96,7 @@ impl Engine {
                 number: next.number,
                 since: next.since,
             });
-            // Nobody waits for the others to know it, because they learn it from the next token, too.
+            // No need to wait for the peers, since the next token also reveals the new number.
             self.publish_use(delta);
         }
         self.reply(

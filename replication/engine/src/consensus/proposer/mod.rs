@@ -26,16 +26,17 @@ pub(crate) struct ClaimOp {
     deadline: Micros,
     search_until: Micros,
     fell_back: bool,
-    /// How many steps ended because members did not answer in time.
+    /// The number of steps that have timed out.
     timeouts: u32,
-    /// The current step. Timers and answers of earlier steps have lower numbers.
+    /// The current step, used to ignore the timers of earlier steps.
     step: u32,
     stage: ClaimStage,
     /// Highest round seen from any node.
     round: u32,
-    /// Members that do not vote on this ticket: their incarnation no longer exists, or they cannot know their votes.
+    /// Members that cannot vote on this ticket, because their incarnation is gone or they do not
+    /// know their earlier votes.
     abstaining: Vec<Member>,
-    /// Members for which the ticket has ended. Each may be wrong about the time.
+    /// Members that consider the ticket expired. Any one of them may have a wrong clock.
     reported_expired: Vec<Member>,
 }
 
@@ -75,13 +76,13 @@ enum ProposerStep {
     FallBack,
     /// Ask the members to accept this value at this ballot. The listed ones already have.
     Accept(Ballot, ClaimId, Vec<Member>),
-    /// The ticket is decided. `known` if it was decided before this claim.
+    /// The ticket is decided. `was_known` is true if the decision preceded this claim.
     Decided { value: ClaimId, was_known: bool },
 }
 
 impl ClaimStage {
-    /// Whether this ballot of another node ends the current attempt. A member may report late that an earlier
-    /// attempt of this claim has lost.
+    /// Returns whether `ballot` preempts the current attempt. A late rejection of an earlier
+    /// attempt does not.
     fn is_outbid_by(&self, ballot: Ballot) -> bool {
         match self {
             Self::BackingOff => false,
@@ -94,7 +95,7 @@ impl ClaimStage {
 }
 
 impl ClaimOp {
-    /// Finds the next action after a member's vote (rules 6 and 7).
+    /// Records a member's vote and returns the next step (rules 6 and 7).
     fn apply_vote(&mut self, body: &TicketBody, from: &Member, vote: Vote) -> ProposerStep {
         let majority = body.view.len() / 2 + 1;
         match vote {
@@ -116,7 +117,7 @@ impl ClaimOp {
                 if let Some(refusers) = refusers.filter(|refusers| !refusers.contains(from)) {
                     refusers.push(from.clone());
                 }
-                // The others are no majority.
+                // The remaining members cannot form a majority.
                 if self.reported_expired.len() + majority > body.view.len() {
                     return ProposerStep::End(ClaimOutcome::Expired);
                 }
@@ -208,7 +209,7 @@ impl Engine {
         self.start_search(op_id, op, hints, unresolved_hint);
     }
 
-    /// Keeps the operation until an answer arrives or `pause` is over.
+    /// Suspends the operation until a response arrives or `timeout` elapses.
     fn await_claim(&mut self, op_id: u64, mut op: Box<ClaimOp>, timeout: Micros) {
         op.step += 1;
         let due = (self.now.mono + timeout).min(op.deadline.max(self.now.mono));
@@ -216,7 +217,7 @@ impl Engine {
         self.claims.insert(op_id, op);
     }
 
-    /// Why the ticket cannot be used, as far as this node knows (rule 14).
+    /// Returns the outcome if local state already shows that the ticket cannot be used (rule 14).
     fn precheck_claim(&self, body: &TicketBody) -> Option<ClaimOutcome> {
         let ticket_time = self.ticket_time();
         if self.store.is_any_destroyed(&body.ancestors) {
@@ -231,7 +232,7 @@ impl Engine {
         (expired && self.clock.is_synchronized()).then_some(ClaimOutcome::Expired)
     }
 
-    /// Continues when the body is here: checks what can be checked now, then opens ballot 0 or falls back.
+    /// Runs the local checks once the body is available, then opens ballot 0 or falls back.
     fn start_claim(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
         let Some(body) = self.claim_body(&op.key) else {
             return self.end_claim(&op, ClaimOutcome::NoQuorum);
@@ -248,8 +249,8 @@ impl Engine {
             if waiting.is_empty() {
                 return self.end_claim(&op, if_missing);
             }
-            // A new number, because late answers about the ticket do not answer the question about its
-            // session.
+            // Use a new id, so that late responses about the ticket are not taken for responses
+            // about its session.
             let op_id = self.op_ids.next();
             for member in &waiting {
                 let rpc = op_id;
@@ -297,7 +298,7 @@ impl Engine {
         );
     }
 
-    /// Rule 7, step 4: takes a new ballot after a random pause, which separates competing claims.
+    /// Starts a new ballot after a random delay, which separates competing claims (rule 7, step 4).
     fn fall_back(&mut self, op_id: u64, mut op: Box<ClaimOp>) {
         if !std::mem::replace(&mut op.fell_back, true) {
             stats::increment(&self.stats.claim_fallback);
@@ -318,7 +319,7 @@ impl Engine {
         op.round = op.round.saturating_add(1);
         let ballot = Ballot {
             round: op.round,
-            // A new number for each attempt (rule 6).
+            // Each attempt needs a fresh nonce (rule 6).
             nonce: self.random.u64(),
         };
         op.stage = ClaimStage::Preparing {
@@ -338,7 +339,7 @@ impl Engine {
         body.view.iter().filter(can_vote).count()
     }
 
-    /// Asks the other members, after this node's own vote if it has one.
+    /// Casts this node's vote if it is in the view, then requests the other members' votes.
     fn request_votes(
         &mut self,
         op_id: u64,
@@ -381,8 +382,8 @@ impl Engine {
         self.await_claim(op_id, op, timeout);
     }
 
-    /// How long to wait for these members in this step. The time doubles after each time-out, because the round trip
-    /// may have become longer than measured, and answers to earlier ballots are of no use.
+    /// Returns the timeout for this step. It doubles after each timeout, because the round trip may
+    /// now be longer than measured, and responses to earlier ballots are useless.
     fn claim_step_timeout(&self, op: &ClaimOp, members: &[Member]) -> Micros {
         let (low, high) = self.config.claim_timeout;
         let base = self.peers.timeout_for(members, (low, high));
@@ -491,9 +492,10 @@ impl Engine {
         );
     }
 
-    // ---- the end ------------------------------------------------------------------------------
+    // ---- completion ----
 
-    /// Answers the request by rule 8. `known` if the ticket was decided before this request.
+    /// Replies to the request according to rule 8. `was_known` is true if the decision preceded
+    /// this request.
     fn finish_decided_claim(
         &mut self,
         op: Box<ClaimOp>,

@@ -1,4 +1,4 @@
-//! Finds a ticket that is to be consumed and that this node does not have (rules 8 and 22).
+//! Looks up a claimed ticket that this node does not have (rules 8 and 22).
 
 use std::sync::Arc;
 
@@ -12,15 +12,14 @@ use crate::{ClaimOutcome, Engine};
 
 /// A search for the body of a ticket.
 pub(crate) struct TicketSearch {
-    /// Nodes that have not answered yet.
+    /// Nodes that have not responded yet.
     waiting: Vec<Member>,
-    /// Nodes that have not been asked yet.
     unqueried: Vec<Member>,
-    /// Known nodes that the id names.
+    /// The known nodes that the ticket id names.
     hints: Vec<NodeName>,
-    /// How many nodes the id names, known or not.
+    /// The number of nodes that the id names, including unknown ones.
     hint_count: usize,
-    /// How many of these do not have the ticket.
+    /// The number of named nodes that do not have the ticket.
     misses: usize,
 }
 
@@ -31,9 +30,9 @@ impl TicketSearch {
 }
 
 impl Engine {
-    /// Asks the first node that the id names and that answers: it issued the ticket, or stored it. The others are asked only
-    /// when that one does not have the ticket, or does not answer in time. Asking everybody for each ticket would wake
-    /// every node of a large cluster.
+    /// Queries the first responsive node that the id names, which has issued or stored the ticket.
+    /// The other nodes are queried only after a miss or a timeout, since a broadcast per ticket
+    /// would wake every node of a large cluster.
     pub(crate) fn start_search(
         &mut self,
         op_id: u64,
@@ -57,7 +56,7 @@ impl Engine {
             .map(|index| unqueried.remove(index));
         let search = TicketSearch {
             waiting: Vec::new(),
-            // This node is named and does not have it.
+            // If the id names this node, that is the first miss.
             misses: usize::from(hints.contains(&self.config.me.node)),
             hint_count: hints.len() + usize::from(unresolved_hint),
             hints,
@@ -75,7 +74,6 @@ impl Engine {
         }
     }
 
-    /// Asks these nodes, too.
     fn send_find(
         &mut self,
         op_id: u64,
@@ -97,7 +95,7 @@ impl Engine {
         self.continue_search(op_id, op, search, timeout);
     }
 
-    /// The nodes asked so far have not answered in time: asks the others, or gives up.
+    /// Widens the search after a timeout, or gives up if no node is left.
     pub(crate) fn on_search_timeout(&mut self, op_id: u64, op: Box<ClaimOp>, search: TicketSearch) {
         if search.unqueried.is_empty() {
             return self.end_claim(&op, ClaimOutcome::NoQuorum);
@@ -113,9 +111,9 @@ impl Engine {
         self.send_find(op_id, op, search, others, self.config.find_timeout);
     }
 
-    /// Continues the search, or ends the claim when it is clear that nobody can provide the body. A majority
-    /// of the nodes that the id names has stored it. If a majority of them does not have it now, the ticket
-    /// can never be decided.
+    /// Continues the search, or ends the claim once no node can provide the body. A majority of the
+    /// nodes that the id names stored the ticket, so if a majority of them lacks it now, it can
+    /// never be decided.
     fn continue_search(
         &mut self,
         op_id: u64,
@@ -155,7 +153,7 @@ impl Engine {
                 else {
                     return;
                 };
-                // The time limit counts from the first question. A new timer does not extend it.
+                // Keep the original deadline; a reply does not extend it.
                 let remaining = op.search_until.saturating_sub(self.now.mono);
                 self.continue_search(op_id, op, search, remaining);
             }
@@ -182,8 +180,9 @@ impl Engine {
         Some(Arc::clone(&self.single_use.get(key)?.body.as_ref()?.body))
     }
 
-    /// The outcome if none of `asked` has the session of a ticket. A node that stored the ticket may be the
-    /// only one with the session, so all of them must have been asked before it counts as gone.
+    /// Returns the outcome for the case that none of `queried` has the ticket's session. Any member
+    /// of the view may hold the only copy, so the session is unknown only if all of them were
+    /// queried.
     pub(crate) fn missing_root_outcome(
         &self,
         body: &TicketBody,

@@ -68,12 +68,12 @@ impl Engine {
         }
     }
 
-    /// Whether every round and claim with a reply of an earlier process had ended at that time.
+    /// Returns whether all rounds and claims that an earlier process replied to had ended by `at`.
     fn has_outlasted_predecessor(&self, at: Micros) -> bool {
         self.config.first_start || at > self.voters.started_at + ROUND_TIMEOUT
     }
 
-    /// Takes a list unless this node knows a later one.
+    /// Adopts a list unless this node knows a later one.
     pub(super) fn adopt_list(&mut self, list: &VoterList) {
         let record = &mut self.voters.record;
         let order = Some(list.rank()).cmp(&record.list.as_ref().map(VoterList::rank));
@@ -120,7 +120,7 @@ impl Engine {
             self.votes_as_legacy(name, &list.names)
                 || record_of(name).is_some_and(|record| record.is_acceptor_of(list))
         });
-        // So many have one voter in common with every majority.
+        // This many voters intersect every majority.
         let overlaps = complete.len() >= list.names.len().div_ceil(2);
         // Without this, a sole voter or a majority could never be replaced.
         let has_heard_all = others.iter().all(|name| self.has_replied(name, replies))

@@ -1,4 +1,5 @@
-//! The voter lists that no earlier list has chosen: the first one (rule 45) and forced ones (rule 46).
+//! Creates the voter lists that are not chosen by a predecessor: the first list (rule 45) and
+//! forced lists (rule 46).
 
 use castor_proto::ids::NodeName;
 use castor_proto::limits::MAX_VIEW_SIZE;
@@ -100,7 +101,8 @@ impl Engine {
             .then(|| self.force_list(names, replies))
     }
 
-    /// The target if most of it is here. Otherwise three nodes, or one, with the surviving voters first.
+    /// Uses the target if a majority of it is available. Otherwise picks three nodes, or one,
+    /// preferring surviving voters.
     pub(super) fn make_recovery_list(&self, replies: &VoterReplies) -> VoterList {
         let is_staying = |name: &NodeName| {
             replies
@@ -138,7 +140,8 @@ impl Engine {
         Some(notice.voters).filter(|digest| *digest != VoterSet::default().digest())
     }
 
-    /// Whether a reachable node of an older release has this list, as far as it tells.
+    /// Returns whether `name` is a reachable node of an older release that does not announce a
+    /// different list.
     pub(super) fn votes_as_legacy(&self, name: &NodeName, names: &VoterSet) -> bool {
         self.reaches_legacy(name)
             && self

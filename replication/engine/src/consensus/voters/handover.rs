@@ -8,7 +8,8 @@ use crate::consensus::vote_recovery::truncate_report;
 use crate::{Code, Engine, OneTimeToken, Value};
 
 impl Engine {
-    /// Other voters may have decided about the current codes, so this node does not vote on them.
+    /// Switches to another voter list. The previous voters may have decided the current codes, so
+    /// this node abstains from them.
     pub(super) fn switch_voters(&mut self, names: VoterSet) {
         // Their ticket ids change with the names, and rule 42 must still refuse them.
         for token in self.single_use.used_tokens() {
@@ -43,7 +44,8 @@ impl Engine {
         voters: &VoterSet,
         mut reports: Vec<&UsedCodes>,
     ) -> UsedCodes {
-        // Any majority will do, and a voter that has just restarted knows little.
+        // Any majority is enough. Prefer the most complete reports, since a voter that has just
+        // restarted knows little.
         reports.sort_by_key(|report| report.horizon);
         reports.truncate(voters.len() / 2 + 1);
         let mut limits = UsedCodes::default();

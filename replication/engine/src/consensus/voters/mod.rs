@@ -28,11 +28,11 @@ pub struct VoterInput {
     pub record: VoterRecord,
     /// `factors.voters`.
     pub target: VoterSet,
-    /// What has happened.
+    /// The event to handle.
     pub event: VoterEvent,
 }
 
-/// What the host reports.
+/// An event that the host reports to the engine.
 #[derive(Clone, Debug)]
 pub enum VoterEvent {
     /// A request has arrived, possibly from this node.
@@ -50,7 +50,7 @@ pub enum VoterEvent {
     },
 }
 
-/// What the host is to do.
+/// An action that the host must perform.
 #[derive(Clone, Debug)]
 pub enum VoterAction {
     /// Nothing.
@@ -70,9 +70,9 @@ pub enum VoterChangeBlocked {
     Legacy(VoterSet),
     /// These nodes are needed, and are not ready.
     NotReady(VoterSet),
-    /// These voters are unreachable or have lost their state, and the others are no majority.
+    /// These voters are unreachable or have lost their state, and the rest do not form a majority.
     NoQuorum(VoterSet),
-    /// These nodes reply to polls but not to a proposal, as when their disk is full.
+    /// These nodes reply to polls but not to a proposal, for example because their disk is full.
     NotStored(VoterSet),
     /// A first list needs a majority of all nodes.
     Minority,
@@ -85,7 +85,7 @@ pub struct VoterStatus {
     pub list: Option<VoterList>,
     /// Its `factors.voters`.
     pub target: VoterSet,
-    /// Whether it is certain that it has accepted no successor of the list.
+    /// Whether the node is certain that it has not accepted a successor to the list.
     pub is_in_force: bool,
     /// Whether a change has just begun or ended, so that a claim without a quorum is worth a retry.
     pub is_changing: bool,
@@ -93,7 +93,7 @@ pub struct VoterStatus {
     pub blocked: Option<VoterChangeBlocked>,
 }
 
-/// The state that a restart may lose.
+/// The volatile state of voter reconfiguration.
 #[derive(Default)]
 pub(crate) struct Reconfiguration {
     record: VoterRecord,
@@ -162,7 +162,7 @@ impl Engine {
         );
     }
 
-    /// Whether this node may vote under its list, if that names it.
+    /// Returns whether this node may vote under its current list, provided that it is on the list.
     pub(crate) fn is_list_in_force(&self) -> bool {
         let record = &self.voters.record;
         let has_list = record

@@ -193,7 +193,7 @@ impl Engine {
         require_quorum(&list.names, |name| promised.contains(name)).ok()?;
         let next =
             find_accepted(replies.values().filter(has_promised)).or(self.voters.proposal.take())?;
-        // Nobody stops for a successor that could not take over.
+        // Do not stop the current voters for a successor that could not take over.
         require_quorum(&next.names, |name| replies.contains_key(name)).ok()?;
         Some(self.start_voter_round(promised.to_vec(), VoterStep::Accept(ballot, next), false))
     }
