@@ -1,7 +1,7 @@
-//! `/oidc/oidcAuthorize`: takes a request for a login, and goes on with the session or at the login page.
+//! The authorization endpoint, `/oidc/oidcAuthorize`.
 //!
-//! While client and address are not known, every refusal is a page of Castor: a stranger must not be able to send users
-//! anywhere. Everything else the client gets to know.
+//! Until the client and its redirect URI are validated, errors are shown on an error page, so that
+//! the endpoint is not an open redirector. Later errors are returned to the client.
 
 use axum::Extension;
 use axum::response::Response;
@@ -29,7 +29,7 @@ use castor_web::form::{self, Form};
 use castor_web::language::LocaleTag;
 use castor_web::pages::ErrorPageKind;
 
-/// Answers `GET /oidc/oidcAuthorize`.
+/// Handles `GET /oidc/oidcAuthorize`.
 pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
     let context = request.context();
     match request.query() {
@@ -38,7 +38,7 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
     }
 }
 
-/// Answers `POST /oidc/oidcAuthorize`.
+/// Handles `POST /oidc/oidcAuthorize`.
 pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
@@ -55,7 +55,8 @@ pub(crate) async fn post(
     }
 }
 
-/// The client, with the first language of `ui_locales` that the pages have. The parameter `locale` counts more.
+/// Returns the client info with the first available language of `ui_locales`. The `locale`
+/// parameter takes precedence.
 pub(crate) fn apply_ui_locales<'a>(
     context: &RequestContext<'_>,
     ui_locales: impl Iterator<Item = &'a str>,
@@ -122,14 +123,14 @@ impl OidcServer {
         }
     }
 
-    /// What the definition says about a request.
+    /// Checks a request against the client's service definition.
     fn check_request(
         &self,
         context: &RequestContext<'_>,
         service: &RegisteredService,
         request: AuthorizationRequest,
     ) -> Result<AuthorizationRequest, AuthorizationError> {
-        // An older node has no endpoint for the code.
+        // A node of an older release could not redeem the code.
         if !context.sso.replica.all_support_format(OIDC_FEATURE) {
             return Err(AuthorizationError::TemporarilyUnavailable);
         }
@@ -148,7 +149,7 @@ impl OidcServer {
         if settings.select_audiences(&[], &request.resources).is_none() {
             return Err(AuthorizationError::InvalidTarget);
         }
-        // Nobody shall type a password for nothing.
+        // Without a signing key, fail before the user enters a password.
         if request.is_openid()
             && settings.allows_openid
             && !self.can_sign(settings.signing_key_kind)
@@ -158,7 +159,7 @@ impl OidcServer {
         Ok(request)
     }
 
-    /// Answers with the session of the browser, or at the login page.
+    /// Uses the browser's SSO session if possible, and otherwise redirects to the login page.
     async fn continue_login(
         &self,
         context: &RequestContext<'_>,
@@ -192,7 +193,8 @@ impl OidcServer {
                 Err(refusal) => context.refuse_login(&refusal),
             };
         }
-        // Browsers may keep the cookie back when another site posts a form. They send it to the login page.
+        // Browsers may withhold the cookie from a cross-site POST, but they send it to the login
+        // page.
         redirect_to_login(context, &flow, passive)
     }
 }

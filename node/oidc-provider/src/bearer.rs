@@ -1,6 +1,7 @@
-//! Access tokens: what they say to an API, and whether they are valid now.
+//! Validates access tokens and builds the claims that APIs see.
 //!
-//! A JWT access token carries the sealed one in a claim, so userinfo, introspection and revocation treat both alike.
+//! A JWT access token carries the sealed token in a claim, so userinfo, introspection and
+//! revocation treat both formats alike.
 
 use castor_oidc::Secret;
 use castor_oidc::claims::{AccessTokenClaims, Claims};
@@ -20,32 +21,31 @@ use castor_sso::gate::{
 use castor_sso::sign_in::request::RequestContext;
 use castor_util::clock;
 
-/// The claim of a JWT with the sealed token.
 const SEALED_TOKEN_CLAIM: &str = "sealed_token";
-/// The claims for authorization (RFC 9068, 2.2.3.1), and the most bytes of each in a JWT, which must fit into a header.
+/// See RFC 9068, 2.2.3.1. Each has a size limit, because the JWT must fit into an HTTP header.
 const AUTHORIZATION_CLAIMS: [&str; 3] = ["groups", "roles", "entitlements"];
 const MAX_AUTHORIZATION_CLAIM_BYTES: usize = 3 << 10;
-/// The claim that names those that were too long, so that an API can tell them from empty ones.
+/// Lists the claims that were too long, so that an API can distinguish them from empty ones.
 const OMITTED_CLAIMS: &str = "omitted_claims";
 
-/// An access token that is valid now.
+/// An access token that is currently valid.
 pub(crate) struct VerifiedBearer {
     pub(crate) client: ActiveClient,
     pub(crate) sealed: Secret,
     pub(crate) subject: TokenSubject,
 }
 
-/// For whom an access token stands.
+/// The user or client that an access token represents.
 pub(crate) enum TokenSubject {
     User(AccessToken, Box<AuthorizedGrant>),
     Client(ClientToken, AuthorizedClient),
 }
 
-/// Why an access token opens nothing.
+/// Why an access token is not accepted.
 pub(crate) enum BearerError {
-    /// It is unknown, or has ended.
+    /// The token is unknown or no longer valid.
     Invalid,
-    /// It cannot be checked now.
+    /// The token cannot be checked at the moment.
     Unavailable,
 }
 
@@ -60,7 +60,7 @@ impl From<Denial> for BearerError {
 }
 
 impl OidcServer {
-    /// The access token that a client gets: the sealed one, or a JWT around it if the definition asks for that.
+    /// Returns the sealed token, wrapped in a JWT if the service definition requests that.
     pub(crate) fn format_access_token(
         &self,
         context: &RequestContext<'_>,
@@ -69,7 +69,7 @@ impl OidcServer {
         claims: impl FnOnce() -> Option<Claims>,
     ) -> Result<Secret, OAuthTokenError> {
         let (settings, keys) = (client.settings(), self.keys.load());
-        // An older node cannot open a JWT.
+        // A node of an older release could not unwrap the JWT.
         let use_jwt = settings.has_jwt_access_tokens
             && context.sso.replica.all_support_format(gate::GATE_FEATURE);
         let Some(key) = find_signing_key(&keys, settings.signing_key_kind).filter(|_| use_jwt)
@@ -98,7 +98,7 @@ impl OidcServer {
             .into())
     }
 
-    /// The sealed token in a JWT of ours. Any other text is returned as it is.
+    /// Extracts the sealed token from one of our JWTs. Any other input is returned unchanged.
     pub(crate) fn unwrap_jwt(&self, token: &str) -> Secret {
         let claims = token
             .starts_with("ey")
@@ -156,7 +156,8 @@ impl OidcServer {
     }
 }
 
-/// What an API may know about the token of a user; `None` if the user has no name at the client.
+/// Returns the claims of a user's access token, or `None` if the user has no subject identifier for
+/// the client.
 pub(crate) fn user_token_claims(
     context: &RequestContext<'_>,
     client: &ActiveClient,
@@ -201,7 +202,7 @@ pub(crate) fn user_token_claims(
     Some(claims)
 }
 
-/// The same for the token of a client itself.
+/// Returns the claims of a token from the client credentials grant.
 pub(crate) fn client_token_claims(
     context: &RequestContext<'_>,
     client: &ActiveClient,
@@ -223,7 +224,7 @@ pub(crate) fn client_token_claims(
     )
 }
 
-/// What both kinds of token have.
+/// The fields that user tokens and client tokens share.
 struct CommonTokenFields<'a> {
     subject: &'a str,
     audiences: &'a [String],
@@ -259,7 +260,7 @@ fn common_claims(
     claims.claims()
 }
 
-/// The client to which a token was issued. A refusal is recorded.
+/// Finds the client to which a token was issued, and audits a failure.
 fn find_token_client(context: &RequestContext<'_>, id: &str) -> Result<ActiveClient, Denial> {
     let service = context
         .sso

@@ -11,12 +11,13 @@ use castor_sso::sign_in::request::RequestContext;
 use castor_user::LoginMethod;
 use castor_util::clock;
 
-/// The attributes behind the claims, and the scopes of this installation.
+/// Returns the configured claim mappings and custom scopes.
 pub(crate) fn configured_claim_mapping(context: &RequestContext<'_>) -> ClaimMapping {
     claim_mapping(&context.sso.config.load().oidc)
 }
 
-/// What a client gets with these scopes and single claims; `None` if the user has no name there.
+/// Returns the claims to release for these scopes and individual claims, or `None` if the user has
+/// no subject identifier for the client.
 pub(crate) fn release_claims(
     context: &RequestContext<'_>,
     user: UserView<'_>,
@@ -26,7 +27,7 @@ pub(crate) fn release_claims(
     user.claims(scopes, individual, &configured_claim_mapping(context))
 }
 
-/// When the user authenticated; `None` if the IdP did not say it.
+/// Returns when the user authenticated, or `None` if the external IdP did not report it.
 pub(crate) fn auth_time(
     context: &RequestContext<'_>,
     authorized: &Authorized<'_>,
@@ -36,7 +37,7 @@ pub(crate) fn auth_time(
     ))
 }
 
-/// The first of the wanted authentication contexts that the login satisfies.
+/// Returns the first requested authentication context that the login satisfies.
 pub(crate) fn acr(requested: &[String], user: UserView<'_>) -> Option<&'static str> {
     let mut contexts = requested
         .iter()
@@ -46,7 +47,7 @@ pub(crate) fn acr(requested: &[String], user: UserView<'_>) -> Option<&'static s
         .map(|context| context.class)
 }
 
-/// The same for a client that also takes others.
+/// Like `acr`, but falls back to the default context for the login.
 pub(crate) fn acr_or_default(requested: &[String], user: UserView<'_>) -> &'static str {
     acr(requested, user).unwrap_or(if has_mfa(user) {
         MULTI_FACTOR
@@ -55,14 +56,14 @@ pub(crate) fn acr_or_default(requested: &[String], user: UserView<'_>) -> &'stat
     })
 }
 
-/// The authentication methods, in the terms of RFC 8176.
+/// Returns the authentication method references (RFC 8176).
 pub(crate) fn amr(user: UserView<'_>) -> &'static [&'static str] {
     match (user.method(), has_mfa(user)) {
         (LoginMethod::Passkey { .. }, true) => &["pop", "mfa"],
         (LoginMethod::Passkey { .. }, false) => &["pop"],
         (LoginMethod::Password, true) => &["pwd", "mfa"],
         (LoginMethod::Password, false) => &["pwd"],
-        // Castor does not know the first factor at an IdP.
+        // The first factor at an external IdP is unknown.
         (LoginMethod::Upstream(_), true) => &["mfa"],
         (LoginMethod::Upstream(_), false) => &[],
     }

@@ -1,4 +1,4 @@
-//! Which client sends a request, and whether it is the one that it says.
+//! Identifies and authenticates the client that sent a request.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use castor_web::form::{self, Form};
 use castor_web::headers;
 use castor_web::paths::OIDC_TOKEN;
 
-/// How far the clock of a client may be ahead, in milliseconds.
+/// How far a client's clock may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
 /// Why a client is not authenticated.
@@ -47,7 +47,8 @@ enum ClientCredentialError {
     Unavailable,
 }
 
-/// Answers `OPTIONS`: clients that run in a browser may ask from anywhere. They send no cookies.
+/// Handles a CORS preflight request. Any origin is allowed, because these requests carry no
+/// cookies.
 pub(crate) async fn preflight(request: HttpRequest) -> Response {
     let context = request.context();
     let mut response = json_response(&context, StatusCode::OK, &Value::Null);
@@ -63,7 +64,7 @@ pub(crate) async fn preflight(request: HttpRequest) -> Response {
     response
 }
 
-/// The fields of a posted form.
+/// Reads the form body of a POST request.
 pub(crate) async fn read_form(request: &mut HttpRequest) -> Option<Form> {
     if request.head.method != Method::POST {
         return None;
@@ -73,7 +74,7 @@ pub(crate) async fn read_form(request: &mut HttpRequest) -> Option<Form> {
     Form::parse(&form::read_body(body, limit).await?).ok()
 }
 
-/// An answer for programs. Those that run in a browser may read it from anywhere.
+/// Builds a JSON response that scripts of any origin may read.
 pub(crate) fn json_response(
     context: &RequestContext<'_>,
     status: StatusCode,
@@ -102,7 +103,7 @@ pub(crate) fn json_response(
     response
 }
 
-/// The client that a browser comes from, if its address is registered. A refusal is recorded.
+/// Finds the client of an authorization request and checks its redirect URI. Audits a failure.
 pub(crate) fn find_client(
     context: &RequestContext<'_>,
     callback: &ClientCallback,
@@ -127,8 +128,8 @@ pub(crate) fn find_client(
     Err(LoginRefusal::ServiceNotAllowed)
 }
 
-/// The client that sends a form. It is checked before anything is used up, because some clients try a second way to prove who
-/// they are with the same code.
+/// Authenticates the client. Call this before consuming a code, because some clients retry the same
+/// code with another authentication method.
 pub(crate) async fn authenticate_client(
     context: &RequestContext<'_>,
     form: &Form,
@@ -171,7 +172,7 @@ pub(crate) async fn authenticate_client(
     })
 }
 
-/// Records why a client gets no tokens.
+/// Audits a rejected token request.
 pub(crate) fn audit_refusal(
     context: &RequestContext<'_>,
     client: &str,
@@ -227,7 +228,8 @@ async fn verify_credentials(
     let now = clock::timestamp(context.sso.replica.date_now());
     let verified = assertion.verify(&settings.client_id, keys, &audiences, now);
     let verified = verified.map_err(|_| ClientCredentialError::InvalidAssertion)?;
-    // The same whenever the assertion is shown. Nobody remembers it for longer than that.
+    // The replay window must be the same each time the assertion is presented. After it, the
+    // cluster forgets the `jti`.
     let valid_from = unix_millis(verified.issued_at).saturating_sub(MAX_CLOCK_SKEW_MS);
     let valid_until = unix_millis(verified.expires_at).min(valid_from + MAX_VALUE_LIFETIME_MS);
     if unix_millis(now) >= valid_until {

@@ -1,7 +1,7 @@
-//! `grant_type=client_credentials`: a client gets an access token for itself.
+//! The client credentials grant, with which a client gets an access token for itself.
 //!
-//! The token is sealed, like those for users, but no session is behind it. It lives no longer than a session could, because the
-//! nodes remember for that long that it was revoked.
+//! The token is sealed like a user's token, but has no session. Its lifetime is capped at that of a
+//! session, because nodes remember a revocation only for that long.
 
 use castor_oidc::token::OAuthTokenError;
 use castor_proto::ticket::TicketKey;
@@ -17,17 +17,17 @@ use castor_sso::gate::{self, ActiveClient, TokenOrigin};
 use castor_sso::sign_in::OAUTH_GRANTS_FEATURE;
 use castor_sso::sign_in::request::RequestContext;
 
-/// Tells other services which client calls them.
+/// An access token that identifies a client to other services.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ClientToken {
-    /// Names the token when it is revoked. It has no session.
+    /// Identifies the token for revocation.
     pub(crate) grant: EncodedGrant,
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
-    /// Its audiences; empty for the client alone.
+    /// If empty, the only audience is the client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) audiences: Vec<String>,
-    /// Its start and its end, in ticket time.
+    /// This and `expires_at` are in ticket time.
     #[serde(rename = "since")]
     pub(crate) issued_at: u64,
     #[serde(rename = "until")]
@@ -41,7 +41,6 @@ impl SealedToken for ClientToken {
     const PREFIX: &str = "AT-C-";
 }
 
-/// Gives a client a token for itself.
 pub(crate) fn issue_client_token(
     oidc: &OidcServer,
     context: &RequestContext<'_>,
@@ -52,7 +51,7 @@ pub(crate) fn issue_client_token(
     let authorized = gate::authorize_client(context, client, scopes)
         .map_err(|_| OAuthTokenError::UnauthorizedClient)?;
     let replica = &context.sso.replica;
-    // An older node knows no such token.
+    // A node of an older release would not recognize the token.
     if !replica.all_support_format(OAUTH_GRANTS_FEATURE) {
         return Err(OAuthTokenError::TemporarilyUnavailable);
     }

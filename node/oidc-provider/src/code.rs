@@ -1,4 +1,5 @@
-//! Authorization codes: a service ticket, sealed together with what the client asked for.
+//! Authorization codes. A code is a service ticket, sealed together with the parameters of the
+//! request.
 
 use castor_oidc::authorization::{AuthorizationRequest, ClientCallback};
 use castor_proto::ticket::TicketId;
@@ -7,18 +8,17 @@ use serde::{Deserialize, Serialize};
 use crate::individual_claims::IndividualClaims;
 use crate::sealed::SealedToken;
 
-/// What a code contains.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AuthorizationCode {
-    /// The ticket that is used when the code is.
+    /// The service ticket that is consumed when the code is redeemed.
     pub(crate) ticket: String,
     pub(crate) client: String,
     pub(crate) redirect_uri: String,
-    /// Those that the client was permitted, and the user consented to.
+    /// The scopes that the client is allowed and the user consented to.
     pub(crate) scopes: Vec<String>,
     #[serde(default, skip_serializing_if = "IndividualClaims::is_empty")]
     pub(crate) claims: IndividualClaims,
-    /// What it wants to read about the way of logging in.
+    /// The requested authentication contexts.
     pub(crate) acr: Vec<String>,
     pub(crate) nonce: Option<String>,
     pub(crate) challenge: Option<String>,

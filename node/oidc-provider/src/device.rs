@@ -1,7 +1,10 @@
-//! `/oauth2.0/device`: where users type the code that a device shows, and say whether they have started it.
+//! The device verification page, `/oauth2.0/device`, where a user enters the code that a device
+//! displays.
 //!
-//! After the code comes the login page, as for every client. The page behind it names the client. Its form has the
-//! authorization code for the device, sealed, so any node takes the answer. A code counts for the first who answers.
+//! After entering the code, the user logs in as for any client, and then approves or denies the
+//! request on a page that names the client. That page's form carries the device's authorization
+//! code, sealed, so any node can process the decision. Only the first decision on a user code takes
+//! effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,34 +45,34 @@ use castor_web::pages::{DeviceConfirmation, DevicePage, ErrorPageKind, Page, Use
 use castor_web::paths::OIDC_DEVICE;
 use castor_web::proof;
 
-/// What stands before the sealed request in `service`.
+/// Precedes the sealed request in the `service` parameter.
 const SERVICE_PREFIX: &str = "castor://device?";
 const SEAL_CONTEXT: &[u8] = b"wish of a device";
 
-/// Brings users from the login page to the question.
+/// Connects the login page to the device approval page.
 #[derive(Debug)]
 pub(crate) struct DeviceFlow;
 
-/// The request of a device whose code a user has typed.
+/// A device authorization request whose user code has been entered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct DeviceLogin {
     code: String,
-    /// The right to answer.
+    /// The ticket that allows one decision on the request.
     #[serde(rename = "right")]
     decision_ticket: String,
     #[serde(rename = "wanted")]
     request: DeviceAuthorizationRequest,
 }
 
-/// What the answer needs.
+/// The state that the approval form carries.
 #[derive(Serialize, Deserialize)]
 struct DeviceConsent {
     #[serde(rename = "typed")]
     login: DeviceLogin,
-    /// What the device gets.
+    /// Passed to the device on approval.
     #[serde(rename = "gives")]
     authorization_code: String,
-    /// Names this answer.
+    /// The service ticket, which identifies this decision.
     ticket: String,
     /// For the audit log. `None` on a page of release 0.1.
     #[serde(default)]
@@ -80,7 +83,7 @@ impl SealedToken for DeviceConsent {
     const PREFIX: &str = "ODQ-";
 }
 
-/// Answers `GET /oauth2.0/device`. The address that the device shows may have the code.
+/// Handles `GET /oauth2.0/device`. The query may prefill the user code.
 pub(crate) async fn get(_: Extension<OidcServer>, request: HttpRequest) -> Response {
     let context = request.context();
     let query = request.query().unwrap_or_default();
@@ -89,7 +92,7 @@ pub(crate) async fn get(_: Extension<OidcServer>, request: HttpRequest) -> Respo
     render_code_form(&context, code.unwrap_or_default(), None)
 }
 
-/// Answers `POST /oauth2.0/device`: takes the code, or the answer.
+/// Handles `POST /oauth2.0/device`, with either a user code or a decision.
 pub(crate) async fn post(_: Extension<OidcServer>, mut request: HttpRequest) -> Response {
     let form = read_form(&mut request).await.unwrap_or_default();
     let context = request.context();
@@ -123,7 +126,7 @@ fn render_code_form(
     render_page(context, status, page, &policy)
 }
 
-/// Finds the request behind a typed code, and goes on to the login page.
+/// Looks up the request for a user code, and redirects to the login page.
 async fn handle_user_code(context: &RequestContext<'_>, form: &Form) -> Response {
     let input = form.single("user_code").ok().flatten().unwrap_or_default();
     let code = UserCode::parse(input);
@@ -135,7 +138,7 @@ async fn handle_user_code(context: &RequestContext<'_>, form: &Form) -> Response
         render_code_form(context, input, Some(failure))
     };
     let (throttle, address) = (&context.sso.throttle, context.client.client.address);
-    // Whoever guesses must not make nodes search.
+    // Check the rate limit first, so that guessing does not cause lookups on other nodes.
     if let Err(throttled) = throttle.record_user_code(address, true).await {
         return retry(UserCodeFailure::Throttled(throttled.seconds));
     }
@@ -166,7 +169,7 @@ async fn handle_user_code(context: &RequestContext<'_>, form: &Form) -> Response
     }
 }
 
-/// Takes the answer, if it comes from the page of Castor.
+/// Records the user's decision, if the form came from Castor's own page.
 async fn handle_consent(context: &RequestContext<'_>, form: &Form, execution: &str) -> Response {
     let retry = |failure| render_code_form(context, String::new(), Some(failure));
     if context.check_origin(Some(execution)) == FormOrigin::Foreign {

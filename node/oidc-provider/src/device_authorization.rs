@@ -1,7 +1,9 @@
-//! `/oidc/deviceAuthorization`: gives a device on which nobody can log in a code to show, and later its tokens (RFC 8628).
+//! The device authorization endpoint, `/oidc/deviceAuthorization`, and the device's polling for
+//! tokens (RFC 8628).
 //!
-//! The user types the code at [`crate::device`]. What the device gets then is an authorization code, as if the browser had brought it.
-//! `castor_cluster::tickets` says what the cluster keeps meanwhile. A node that cannot take part lets no device begin.
+//! The user enters the user code at [`crate::device`]. An approval yields an authorization code,
+//! which is redeemed as if a browser had delivered it. See `castor_cluster::tickets` for the state
+//! that the cluster keeps in between. A node that is not ready rejects new requests.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -38,23 +40,21 @@ use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 use castor_web::paths::OIDC_DEVICE;
 
-/// What stands in the authorization codes of devices in place of a redirect URI.
+/// The placeholder for the redirect URI in a device's authorization code.
 pub(crate) const DEVICE_REDIRECT_URI: &str = "castor://device";
-/// How long both codes are good, in seconds, unless the definition says something else.
+/// The lifetime of the device code and the user code, unless the service definition sets one.
 const DEFAULT_LIFETIME_SECS: u32 = 300;
-/// The longest life that a definition can give them, in seconds.
 const MAX_LIFETIME_SECS: u32 = 1_800;
-/// Seconds between two questions of a device.
 const POLL_INTERVAL_SECS: u64 = 5;
-/// Longest `scope`, in bytes. The cluster stores it for anybody who knows the id of a public client.
+/// Limited because anyone who knows the id of a public client can make the cluster store it.
 const MAX_SCOPE_BYTES: usize = 1_024;
-/// Other devices may show the same code. A third one in a row does not.
+/// A random user code may already be in use, but three collisions in a row are negligible.
 const MAX_USER_CODE_ATTEMPTS: usize = 3;
 
-/// What the device keeps to itself.
+/// The secret with which the device polls.
 #[derive(Serialize, Deserialize)]
 struct DeviceCode {
-    /// The right to answer, which names the answer.
+    /// The ticket under which the user's decision is stored.
     #[serde(rename = "right")]
     decision_ticket: String,
     client: String,
@@ -66,7 +66,7 @@ impl SealedToken for DeviceCode {
     const PREFIX: &str = "ODT-";
 }
 
-/// What a device wants, for the page where the user types the code.
+/// A pending request, stored for the verification page.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct DeviceAuthorizationRequest {
     pub(crate) client: String,
@@ -78,7 +78,7 @@ pub(crate) struct DeviceAuthorizationRequest {
     pub(crate) expires_at: u64,
 }
 
-/// Answers `POST /oidc/deviceAuthorization`.
+/// Handles `POST /oidc/deviceAuthorization`.
 pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
@@ -89,7 +89,6 @@ pub(crate) async fn post(
 }
 
 impl OidcServer {
-    /// Answers a device that begins.
     pub(crate) async fn handle_device_authorization(
         &self,
         context: &RequestContext<'_>,
@@ -128,13 +127,13 @@ impl OidcServer {
         let scopes = scopes
             .split_whitespace()
             .filter(|scope| settings.permits(scope));
-        // Strangers send users codes, and hope for a yes. What they get must end with the session.
+        // User codes can be phished, so the tokens must not outlive the session.
         let scopes = scopes.filter(|scope| *scope != OFFLINE_ACCESS);
         let scopes: Vec<String> = scopes.map(str::to_owned).collect();
         let resources = castor_oidc::parse_resources(form.iter())?;
         crate::token::select_audiences(context, &client, &[], &resources)?;
         let is_openid = settings.allows_openid && scopes.iter().any(|scope| scope == OPENID);
-        // Nobody shall type a password for nothing.
+        // If tokens cannot be issued, fail before the user enters a password.
         let is_ready =
             sso.accepts_logins() && (!is_openid || self.can_sign(settings.signing_key_kind));
         let issuer = OidcIssuer::from_config(&sso.config.load()).filter(|_| is_ready);
@@ -168,7 +167,7 @@ impl OidcServer {
         Ok(response.to_json())
     }
 
-    /// Gives a device its tokens, if the user has said yes.
+    /// Issues tokens to a polling device, if the user has approved the request.
     pub(crate) async fn poll_device(
         &self,
         context: &RequestContext<'_>,
@@ -225,14 +224,14 @@ fn check_device_grant(
             );
             OAuthTokenError::UnauthorizedClient
         })?;
-    // An older node has no page for the code.
+    // A node of an older release has no verification page.
     match context.sso.replica.all_support_format(OAUTH_GRANTS_FEATURE) {
         true => Ok(()),
         false => Err(OAuthTokenError::TemporarilyUnavailable),
     }
 }
 
-/// Keeps what a device wants under a code that no other one shows.
+/// Stores the request under a new, unique user code.
 async fn store_request(
     context: &RequestContext<'_>,
     request: &DeviceAuthorizationRequest,
@@ -262,12 +261,13 @@ async fn store_request(
     Err(OAuthTokenError::TemporarilyUnavailable)
 }
 
-/// When devices have asked last. Each node counts for itself, so one that changes nodes may ask a little more often. Two devices can
-/// share a place: then the node forgets the older question, and is only too kind.
+/// The time of each device's last poll. The table is per node, so a device that switches nodes can
+/// poll slightly more often. A slot collision overwrites the older entry, which only makes the
+/// limit more lenient.
 pub(crate) struct PollLimiter(Box<[AtomicU64]>);
 
 const SLOTS: u64 = 4_096;
-/// The bits of a place that have the time. The others say which device it was.
+/// The bits of a slot that hold the time. The others identify the device.
 const TIME_MASK: u64 = (1 << 42) - 1;
 
 impl Default for PollLimiter {
@@ -283,9 +283,9 @@ impl fmt::Debug for PollLimiter {
 }
 
 impl PollLimiter {
-    /// Says whether a question came too soon after the last one that got an answer, and remembers it if not.
+    /// Returns whether a poll follows the last accepted one too closely. If not, records it.
     fn is_too_soon(&self, ticket: &TicketId, now: u64) -> bool {
-        // Timers of devices are not exact.
+        // Allows for imprecise device timers.
         const MIN_INTERVAL_MS: u64 = POLL_INTERVAL_SECS * 1000 - 500;
         let hash = ticket.key().hash64();
         let slot = usize::try_from(hash % SLOTS).unwrap_or_default();

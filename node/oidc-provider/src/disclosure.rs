@@ -1,4 +1,4 @@
-//! What a client is about to learn, for the page that asks whether it may.
+//! Describes the claims that a client will receive, for the consent page.
 
 use serde_json::Value;
 
@@ -9,12 +9,12 @@ use castor_services::user_view::UserView;
 use castor_sso::consents::ConsentRequest;
 use castor_sso::sign_in::request::RequestContext;
 
-/// The claims with the name of a user, and what stands for it if the client gets a pseudonym.
+/// The page shows a pseudonymous subject under `PSEUDONYM_LABEL` instead.
 const SUBJECT_CLAIM: &str = "sub";
 const USERNAME_CLAIM: &str = "preferred_username";
 const PSEUDONYM_LABEL: &str = "pseudonym";
 
-/// Whether users are asked what the client learns.
+/// Returns whether users must consent before this client receives claims.
 pub(crate) fn needs_consent(context: &RequestContext<'_>, service: &RegisteredService) -> bool {
     let is_required = service
         .oidc
@@ -23,7 +23,7 @@ pub(crate) fn needs_consent(context: &RequestContext<'_>, service: &RegisteredSe
     is_required && context.sso.config.load().oidc.ask_consent
 }
 
-/// What the client learns about this user with these scopes and single claims.
+/// Lists the claims that these scopes and individual claims would release.
 pub(crate) fn describe_release(
     context: &RequestContext<'_>,
     user: UserView<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn describe_release(
         .iter()
         .filter(|(name, _)| *name != EMAIL_VERIFIED);
     let claims = claims.map(|(name, value)| (name.clone(), display_values(value)));
-    // Most clients get the user name twice.
+    // Most clients get the user name in two claims. Show it once.
     let others = claims.filter(|(name, values)| name != USERNAME_CLAIM || *values != subject);
     let mut attributes: Vec<_> = others.collect();
     attributes.insert(0, (name.to_owned(), subject));
@@ -53,7 +53,7 @@ pub(crate) fn describe_release(
     })
 }
 
-/// A claim as users read it.
+/// Flattens a claim into strings for display.
 fn display_values(claim: &Value) -> Vec<String> {
     match claim {
         Value::Null => Vec::new(),

@@ -1,4 +1,4 @@
-//! What clients read before anything else: addresses, abilities and keys of the provider.
+//! Serves the discovery document and the public keys.
 
 use axum::Extension;
 use axum::response::Response;
@@ -24,12 +24,11 @@ use castor_web::paths::{
     OIDC_REVOKE, OIDC_TOKEN, OIDC_USERINFO,
 };
 
-/// How long clients may keep the answers.
 const CACHE_POLICY: HeaderValue = HeaderValue::from_static("public, max-age=900");
 /// The claims that need no scope.
 const LOGIN_CLAIMS: [&str; 5] = ["sub", "auth_time", "acr", "amr", "sid"];
 
-/// Answers `GET /oidc/.well-known/openid-configuration`.
+/// Handles `GET /oidc/.well-known/openid-configuration`.
 pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
     let context = request.context();
     let config = context.sso.config.load();
@@ -43,7 +42,7 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
     let available = kinds.filter(|kind| find_signing_key(&keys, *kind).is_some());
     let algorithms: Vec<_> = available.map(jwk::algorithm).collect();
     if algorithms.is_empty() {
-        // Clients would keep it.
+        // Clients would cache a document without algorithms.
         tracing::error!("OpenID Connect has no signing key: run castor oidc keys init");
         let body = json!({ "error": "server_error", "error_description": "the OIDC provider has no signing key: run castor oidc keys init" });
         return json_response(&context, StatusCode::SERVICE_UNAVAILABLE, &body);
@@ -86,7 +85,7 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
     response
 }
 
-/// Answers `GET /oidc/jwks`.
+/// Handles `GET /oidc/jwks`.
 pub(crate) async fn jwks(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
     let keys = public_jwks(&oidc.keys.load());
     let context = request.context();

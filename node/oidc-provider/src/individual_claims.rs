@@ -1,12 +1,12 @@
-//! Claims that a client asks for one by one, with the parameter `claims`. It gets only those that a scope of its definition
-//! would bring.
+//! Claims that a client requests individually, with the `claims` parameter. It receives only claims
+//! that belong to a scope of its service definition.
 
 use castor_oidc::authorization::RequestedClaims;
 use serde::{Deserialize, Serialize};
 
 use castor_services::oidc::UserClaims;
 
-/// Their names, as codes and tokens carry them.
+/// The claim names, as stored in codes and tokens.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct IndividualClaims {
     pub(crate) id_token: Vec<String>,
@@ -14,7 +14,8 @@ pub(crate) struct IndividualClaims {
 }
 
 impl IndividualClaims {
-    /// Those of a request that have a value among what is `released`. Others would only make tokens longer.
+    /// Keeps the requested claims that have a value in `released`. The others would only make
+    /// tokens longer.
     pub(crate) fn from_request(requested: &RequestedClaims, released: &UserClaims) -> Self {
         let available = |names: &[String]| {
             let names = names

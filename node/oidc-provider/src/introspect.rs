@@ -1,4 +1,4 @@
-//! `/oidc/introspect` tells a client whether a token is good, `/oidc/revoke` ends one.
+//! Token introspection at `/oidc/introspect`, and revocation at `/oidc/revoke`.
 
 use axum::Extension;
 use axum::response::Response;
@@ -22,7 +22,7 @@ use castor_sso::gate;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 
-/// Answers `POST /oidc/introspect`.
+/// Handles `POST /oidc/introspect`.
 pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
@@ -35,7 +35,8 @@ pub(crate) async fn post(
     }
 }
 
-/// Answers `POST /oidc/revoke`. Every token of the grant ends (RFC 7009). An unknown one is no error.
+/// Handles `POST /oidc/revoke` (RFC 7009). Revokes all tokens of the grant. An unknown token is not
+/// an error.
 pub(crate) async fn revoke(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,

@@ -1,22 +1,21 @@
-//! What the provider calls itself, and its addresses.
+//! The provider's issuer identifier and endpoint URLs.
 
 use castor_config::Config;
 
-/// The end of the usual issuer.
 const DEFAULT_ISSUER_PATH: &str = "/oidc";
 
-/// The name and the addresses of the provider. Clients compare them byte by byte, so they come from the settings alone, never
-/// from a request.
+/// The provider's identifier and base URL. Clients compare them exactly, so they come from the
+/// configuration and never from a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcIssuer {
-    /// The name.
+    /// The value of `iss`.
     pub identifier: String,
-    /// The URL of Castor, as users see it.
+    /// Castor's public URL.
     base_url: String,
 }
 
 impl OidcIssuer {
-    /// `None` if neither `oidc.issuer` nor `http.public_url` is set.
+    /// Returns `None` if neither `oidc.issuer` nor `http.public_url` is set.
     pub fn from_config(config: &Config) -> Option<Self> {
         let configured = config.oidc.issuer.as_ref().map(|url| url.0.as_str());
         let base = match &config.http.public_url {
@@ -30,7 +29,7 @@ impl OidcIssuer {
         })
     }
 
-    /// The URL of one of its paths.
+    /// Returns the public URL for a path.
     pub fn url(&self, path: &str) -> String {
         format!("{}{path}", self.base_url)
     }

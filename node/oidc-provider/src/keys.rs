@@ -1,4 +1,5 @@
-//! The keys with which the provider signs. The cluster keeps them as sealed documents, so every node has the same.
+//! The provider's signing keys. The cluster stores them as sealed documents, so all nodes have the
+//! same keys.
 
 use std::sync::Arc;
 
@@ -10,11 +11,11 @@ use zeroize::Zeroizing;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SamlKeyState;
 
-/// The keys in force.
+/// The current key set.
 #[derive(Debug, Default)]
 pub(crate) struct TokenSigningKeys(ArcSwap<Vec<TokenSigningKey>>);
 
-/// One key, parsed once.
+/// A parsed signing key.
 #[derive(Debug)]
 pub(crate) struct TokenSigningKey {
     state: SamlKeyState,
@@ -27,7 +28,7 @@ impl TokenSigningKeys {
         self.0.load_full()
     }
 
-    /// Puts the keys of these documents in force, in the same order on every node.
+    /// Replaces the key set. The keys are sorted, so that their order is the same on every node.
     pub(crate) fn replace(&self, documents: &[Zeroizing<String>]) {
         let mut keys = Vec::new();
         for document in documents {
@@ -45,7 +46,7 @@ impl TokenSigningKeys {
     }
 }
 
-/// The key that signs with an algorithm of this kind.
+/// Returns the active key of this type.
 pub(crate) fn find_signing_key(
     keys: &[TokenSigningKey],
     kind: KeyKind,
@@ -54,7 +55,7 @@ pub(crate) fn find_signing_key(
     active.find(|key| key.private.public_key().kind() == kind)
 }
 
-/// What clients can learn.
+/// Returns the public halves of all keys, whatever their state.
 pub(crate) fn public_jwks(keys: &[TokenSigningKey]) -> Vec<Jwk> {
     let to_jwk = |key: &TokenSigningKey| Jwk {
         issuer: None,

@@ -1,6 +1,7 @@
-//! The OpenID Connect provider and OAuth 2 server: clients that speak them log in at the same pages as all others.
+//! The OpenID Connect provider and OAuth 2 authorization server. It shares its login pages with the
+//! other protocols.
 //!
-//! | path below the prefix | file |
+//! | path below the prefix | module |
 //! |---|---|
 //! | `/oidc/.well-known/…`, `/oidc/jwks` | `discovery` |
 //! | `/oidc/oidcAuthorize` | `authorize` |
@@ -11,14 +12,15 @@
 //! | `/oidc/deviceAuthorization` | `device_authorization` |
 //! | `/oauth2.0/device` | `device` |
 //!
-//! An authorization request is checked once and sealed into a text (`request`), which the login page carries as its `service`, so
-//! any node can go on. The authorization `code` is a service ticket, sealed together with what the client asked for. So it is
-//! used once like every ticket, and is good for nothing at `/serviceValidate`. Access and refresh tokens are sealed, too
-//! (`sealed`): any node opens them, and [`castor_sso::gate`] decides what they are worth.
+//! An authorization request is validated once and then sealed (`request`). The login page carries
+//! it as its `service` parameter, so any node can continue the login. An authorization `code` is a
+//! service ticket, sealed together with the request's parameters. Like any ticket it can be used
+//! once, but `/serviceValidate` does not accept it. Access and refresh tokens are also `sealed`:
+//! any node can decrypt them, and [`castor_sso::gate`] decides whether they are still valid.
 //!
-//! `client_credentials` has the tokens that clients get for themselves. `client` finds out which client sends a
-//! request, `claims` and `single_claims` say what it learns, `disclosure` what users are asked about that, and `keys` has the
-//! keys that sign.
+//! `client` authenticates clients, and `client_credentials` issues tokens without a user. `claims`
+//! and `individual_claims` select the claims to release, and `disclosure` describes them for the
+//! consent page. `keys` holds the signing keys.
 
 mod authorize;
 mod bearer;
@@ -56,7 +58,7 @@ use device_authorization::PollLimiter;
 pub use issuer::OidcIssuer;
 use keys::TokenSigningKeys;
 
-/// The provider; cheap to clone.
+/// The provider's state. It is cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct OidcServer {
     keys: Arc<TokenSigningKeys>,
@@ -64,17 +66,18 @@ pub struct OidcServer {
 }
 
 impl OidcServer {
-    /// Lets OIDC and OAuth 2 clients use the login page.
+    /// Registers the authorization code flow and the device flow with the login page.
     pub fn register(&self, sso: Sso) -> Sso {
         sso.with_protocol(self.clone()).with_protocol(DeviceFlow)
     }
 
-    /// Puts these keys in force.
+    /// Replaces the signing keys.
     pub fn set_keys(&self, keys: &[Zeroizing<String>]) {
         self.keys.replace(keys);
     }
 
-    /// Its endpoints, below the prefix, in all spellings that clients of Apereo CAS have in their settings.
+    /// Builds the routes below the path prefix, including the aliases that clients of Apereo CAS
+    /// use.
     pub fn router(&self, sso: &Arc<Sso>) -> Router {
         let routes: [(&[&str], MethodRouter<Arc<Sso>>); 10] = [
             (&OIDC_DISCOVERY, get(discovery::get)),

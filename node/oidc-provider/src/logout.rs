@@ -1,5 +1,5 @@
-//! Logout: clients send users to `/oidc/oidcLogout`, and are told of the end of a session: by a signed token,
-//! or by the browser, which loads an address of theirs.
+//! RP-initiated logout at `/oidc/oidcLogout`, and back-channel and front-channel logout
+//! notifications for clients.
 
 use axum::Extension;
 use axum::response::Response;
@@ -39,22 +39,21 @@ use castor_web::headers;
 use castor_web::pages::ErrorPageKind;
 use castor_web::prefetch;
 
-/// How long a client may take to read a logout token.
 const LOGOUT_TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(2);
 
-/// The parameter with a [`EndSessionRequest`] that came as a form.
+/// Carries a posted [`EndSessionRequest`] across a redirect.
 const SEALED_REQUEST_PARAM: &str = "checked";
 
-/// A request to sign a user out, after it was checked. Nothing counts of one with a mistake.
+/// A validated logout request. If a request is invalid, all its parameters are ignored.
 #[derive(Default, Serialize, Deserialize)]
 struct EndSessionRequest {
-    /// The client and the user that an id token of ours names.
+    /// The client id and the subject from a verified `id_token_hint`.
     hint: Option<(String, String)>,
-    /// Where the browser goes in the end: an address of the client, with its state.
+    /// The client's `post_logout_redirect_uri`, with `state` appended.
     next: Option<String>,
 }
 
-/// Why a logout does not lead back to the client.
+/// Why the browser is not redirected to the client after logout.
 #[derive(Debug, thiserror::Error)]
 enum EndSessionError {
     #[error(transparent)]
@@ -75,7 +74,7 @@ impl SealedToken for EndSessionRequest {
     const PREFIX: &str = "LO-";
 }
 
-/// Answers `GET` and `POST /oidc/oidcLogout`.
+/// Handles `GET` and `POST /oidc/oidcLogout`.
 pub(crate) async fn end_session(
     Extension(oidc): Extension<OidcServer>,
     mut http_request: HttpRequest,
@@ -108,7 +107,8 @@ pub(crate) async fn end_session(
             .replica
             .all_support_format(POSTED_LOGOUT_FEATURE)
     {
-        // Browsers may keep the cookie back when another site posts a form. They send it after a redirect.
+        // Browsers may withhold the cookie from a cross-site POST, but they send it after a
+        // redirect.
         return match seal(&context, &request) {
             Some(request) => context.redirect(&format!(
                 "{}?{SEALED_REQUEST_PARAM}={}",
@@ -131,7 +131,8 @@ pub(crate) async fn end_session(
     page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 
-/// Whether there may be a session, and no client has proven that it means this user. Any site can send a browser here.
+/// Returns true if there may be a session, and no verified hint names its user. Any site can send a
+/// browser to this endpoint.
 async fn needs_confirmation(context: &RequestContext<'_>, request: &EndSessionRequest) -> bool {
     let session = match context.read_session_cookie().id_for_logout() {
         Some(id) => gate::find_session(context, id).await,
@@ -142,7 +143,7 @@ async fn needs_confirmation(context: &RequestContext<'_>, request: &EndSessionRe
         SessionLookup::Ended => return false,
         SessionLookup::NotFound | SessionLookup::Undecided => return true,
     };
-    // Not by `sid`: that changes when a user types the password again.
+    // Compare `sub` rather than `sid`, which changes when the user authenticates again.
     !request.hint.as_ref().is_some_and(|(client, subject)| {
         let released = find_active_client(context, client).and_then(|client| {
             release_claims(context, session.name_at(client.service()), &[], &[])
@@ -156,7 +157,7 @@ fn find_active_client(context: &RequestContext<'_>, id: &str) -> Option<ActiveCl
 }
 
 impl OidcServer {
-    /// Checks a request. The id token in it may have expired.
+    /// Validates a logout request. An expired ID token is acceptable as a hint.
     fn parse_end_session(
         &self,
         context: &RequestContext<'_>,
@@ -191,7 +192,7 @@ impl OidcServer {
         Ok(EndSessionRequest { hint, next })
     }
 
-    /// The client and the user in an id token of ours.
+    /// Returns the client id and the subject of one of our ID tokens.
     fn verify_id_token_hint(&self, hint: &str) -> Option<(String, String)> {
         let claims = verify(hint, JwtKind::IdToken, &public_jwks(&self.keys.load())).ok()?;
         let client = claims.audiences().ok()?.into_iter().next()?;
@@ -254,7 +255,7 @@ impl LogoutMessageBuilder for OidcServer {
         Ok(LogoutMessage {
             url: url.clone(),
             channel: LogoutChannel::Back {
-                // The definition names this URL itself, so it may lead into private networks.
+                // The URL comes from the service definition, so it may point to a private network.
                 reach: NetworkScope::AllowPrivate,
                 body: PostBody {
                     media_type: "application/x-www-form-urlencoded",

@@ -1,7 +1,8 @@
-//! An authorization request, after it was checked: sealed into a text that the browser carries through the login page.
+//! Carries a validated authorization request through the login page, and sends the response.
 //!
-//! Any node opens it. It contains no credential: whoever has it gets a code for the user who logs in, and only at an address that
-//! the definition of the client covers. It ends when the login page would.
+//! The request is sealed, and any node can decrypt it. It is not a credential: it only yields a
+//! code for the user who logs in, and only at a redirect URI that the client's service definition
+//! allows. It expires with the login flow.
 
 use std::sync::Arc;
 
@@ -39,33 +40,31 @@ use castor_sso::sign_in::target::{
 use castor_web::flow::FlowState;
 use castor_web::pages::ErrorPageKind;
 
-/// What stands before the sealed request in `service`.
+/// Precedes the sealed request in the `service` parameter.
 const SERVICE_PREFIX: &str = "castor://oidc?";
 const SEAL_CONTEXT: &[u8] = b"authorization request";
 const EXPIRED_MESSAGE: &str = "the login request has expired; open the application again";
-/// How long a code is good, in seconds, unless the definition says something else.
+/// The service definition can override this.
 const DEFAULT_CODE_LIFETIME_SECS: u32 = 60;
-/// Longest user name that a client can fill in, as in the form.
+/// The same as the limit for user names in the login form.
 const MAX_LOGIN_HINT_BYTES: usize = 256;
-/// How far the clock of the node that sealed the request may be ahead, in milliseconds.
+/// How far the clock of the node that sealed the request may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
-/// A request that was checked.
+/// A validated authorization request that waits for the login.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PendingAuthorization {
-    /// The client, and where its answer goes.
     #[serde(rename = "sender")]
     pub(crate) callback: ClientCallback,
-    /// What it wants.
     pub(crate) request: AuthorizationRequest,
-    /// Whether a session is not enough.
+    /// Whether the user must authenticate even with an SSO session.
     pub(crate) force: bool,
-    /// When it was checked, in ticket time.
+    /// In ticket time.
     #[serde(rename = "received")]
     pub(crate) received_at: u64,
 }
 
-/// The way back to the client.
+/// Sends the authorization response to the client after the login.
 #[derive(Clone, Debug)]
 pub(crate) struct CodeResponder {
     pub(crate) pending: PendingAuthorization,
@@ -73,7 +72,7 @@ pub(crate) struct CodeResponder {
 }
 
 impl PendingAuthorization {
-    /// The request as the parameters of the login page; `None` if it is too long.
+    /// Seals the request into the parameters of the login page. Returns `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
         let json = serde_json::to_vec(&self).ok()?;
         let (keyring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
@@ -98,7 +97,8 @@ impl PendingAuthorization {
         is_fresh.then_some(pending)
     }
 
-    /// The definition with what this request demands: a second factor, if the client accepts nothing less.
+    /// Returns the service definition with the requirements of the requested `acr` added, such as a
+    /// second factor.
     fn apply_acr(&self, service: &Arc<RegisteredService>) -> Arc<RegisteredService> {
         let essential = &self.request.claims.essential_acr;
         let is_essential = !essential.is_empty();
@@ -125,7 +125,8 @@ impl PendingAuthorization {
         };
         let factors: Vec<Factor> = Factor::ALL.into_iter().filter(is_accepted).collect();
         if requested.iter().any(|context| !context.requires_mfa()) {
-            // It takes a password too, so nobody has to set up a factor.
+            // The client also accepts a password alone, so users without a factor need not enroll
+            // one.
             effective.factors.require_if_enrolled = true;
         } else if is_essential {
             effective.factors = effective.factors.with_asserted_factors(&factors);
@@ -136,7 +137,6 @@ impl PendingAuthorization {
     }
 }
 
-/// Sends the browser to the login page.
 pub(crate) fn redirect_to_login(
     context: &RequestContext<'_>,
     flow: &FlowState,
@@ -146,7 +146,7 @@ pub(crate) fn redirect_to_login(
     context.redirect(&format!("{}{gateway}", context.login_url(flow)))
 }
 
-/// Takes the browser back to the client with a code, or with an error.
+/// Returns the browser to the client with a code or an error.
 pub(crate) fn send_response(
     context: &RequestContext<'_>,
     callback: &ClientCallback,
@@ -175,7 +175,7 @@ impl ProtocolAdapter for OidcServer {
         let Some(pending) = PendingAuthorization::unseal(token, context) else {
             return Some(Err(LoginRefusal::Malformed(EXPIRED_MESSAGE.to_owned())));
         };
-        // As the definition is now.
+        // The service definition may have changed since the request was sealed.
         let service = match find_client(context, &pending.callback) {
             Ok(service) => service,
             Err(refusal) => return Some(Err(refusal)),
@@ -197,7 +197,7 @@ impl ProtocolAdapter for OidcServer {
 }
 
 impl CodeResponder {
-    /// Whether this is the user whom the client means, who has typed the password as recently as it wants.
+    /// Returns whether the login satisfies the request's `max_age` and expected subject.
     pub(crate) fn is_satisfied_by(
         &self,
         context: &RequestContext<'_>,
@@ -215,7 +215,7 @@ impl CodeResponder {
         let released = || release_claims(context, user, &request.scopes, &[]);
         let matches_subject =
             |subject: &String| released().is_some_and(|released| released.subject == *subject);
-        // A session of release 0.1 lacks the id from which `sub` is made.
+        // A session from release 0.1 lacks the account id from which `sub` is derived.
         let is_stable = user
             .service()
             .oidc
@@ -238,7 +238,7 @@ impl CodeResponder {
         }
     }
 
-    /// The single claims that the client wants and gets.
+    /// Returns the individually requested claims that will be released.
     fn individual_claims(
         &self,
         context: &RequestContext<'_>,
@@ -256,7 +256,6 @@ impl CodeResponder {
     }
 }
 
-/// The names of all single claims in a request.
 fn requested_claim_names(request: &AuthorizationRequest) -> Vec<String> {
     [&*request.claims.id_token, &request.claims.userinfo].concat()
 }
@@ -341,7 +340,7 @@ impl ServiceResponder for CodeResponder {
         user: UserView<'_>,
         authenticated_at: WallMs,
     ) -> Option<ConsentRequest> {
-        // Whoever has to type the password first is asked afterwards.
+        // If the user must authenticate again, ask for consent afterwards.
         if !needs_consent(context, &self.service)
             || !self.is_satisfied_by(context, user, authenticated_at)
         {
@@ -366,7 +365,7 @@ impl ServiceResponder for CodeResponder {
         if !std::mem::take(&mut pending.force) {
             return select_account.then(|| pending.into_flow(context))?;
         }
-        // The session is enough from now on, if it began after the request.
+        // From now on, accept a session that was authenticated after the request arrived.
         pending.request.max_age = Some(0);
         pending.into_flow(context)
     }

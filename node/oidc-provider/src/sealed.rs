@@ -1,5 +1,5 @@
-//! What the provider gives out as codes and tokens: sealed texts that any node opens. A prefix says of which kind a text is, and each
-//! kind is sealed for itself, so that none passes for another.
+//! The format of codes and tokens: sealed values that any node can decrypt. Each kind has its own
+//! prefix, which is also its sealing context, so that one kind cannot be used as another.
 
 use castor_oidc::Secret;
 use castor_proto::seal::KeyPurpose;
@@ -13,13 +13,13 @@ use castor_cluster::tickets::GrantId;
 use castor_sso::gate::TokenOrigin;
 use castor_sso::sign_in::request::RequestContext;
 
-/// Something that is given out sealed.
+/// A value that is issued in sealed form.
 pub(crate) trait SealedToken: Serialize + DeserializeOwned {
-    /// What the text begins with, as in Apereo CAS.
+    /// The token prefix, as in Apereo CAS.
     const PREFIX: &str;
 }
 
-/// A grant, in sealed texts: both keys in hexadecimal digits.
+/// The session key and the grant key of a grant, in hexadecimal.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct EncodedGrant(String, String);
 
@@ -31,7 +31,7 @@ impl From<GrantId> for EncodedGrant {
 }
 
 impl EncodedGrant {
-    /// The grant; `None` if this is no name.
+    /// Returns `None` if a key is not valid hexadecimal.
     pub(crate) fn decode(&self) -> Option<GrantId> {
         let parse_key = |hex: &str| {
             let number = u128::from_str_radix(hex, 16).ok()?;
@@ -44,22 +44,22 @@ impl EncodedGrant {
     }
 }
 
-/// Opens userinfo.
+/// The content of a user's access token.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AccessToken {
     pub(crate) grant: EncodedGrant,
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
-    /// Single claims for userinfo.
+    /// Individually requested claims for userinfo.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) claims: Vec<String>,
-    /// Its audiences; empty for the client alone.
+    /// If empty, the only audience is the client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) audiences: Vec<String>,
-    /// When it was issued, in ticket time. `None` in a token of release 0.1.
+    /// In ticket time. `None` in a token of release 0.1.
     #[serde(rename = "since", default)]
     pub(crate) issued_at: Option<u64>,
-    /// Its end, in ticket time.
+    /// In ticket time.
     #[serde(rename = "until")]
     pub(crate) expires_at: u64,
     /// `None` in a token of release 0.1.
@@ -71,7 +71,7 @@ impl SealedToken for AccessToken {
     const PREFIX: &str = "AT-";
 }
 
-/// Brings new tokens (rule 37).
+/// The content of a refresh token (rule 37).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RefreshToken {
     pub(crate) grant: EncodedGrant,
@@ -82,7 +82,7 @@ pub(crate) struct RefreshToken {
     /// The resources of the authorization request; empty for all audiences of the client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) resources: Vec<String>,
-    /// Its place in the chain.
+    /// The token's position in its rotation chain.
     pub(crate) number: u64,
     /// `None` in a token of release 0.1.
     #[serde(default)]
@@ -93,8 +93,8 @@ impl SealedToken for RefreshToken {
     const PREFIX: &str = "RT-";
 }
 
-/// Seals a value. The same value always gives the same text: two nodes that replace a refresh token at once must give the same
-/// one, and a request that is sent again gets the same answer.
+/// Seals a value deterministically. Two nodes that rotate a refresh token concurrently must issue
+/// the same token, and a retried request must get the same response.
 pub(crate) fn seal<S: SealedToken>(context: &RequestContext<'_>, value: &S) -> Option<Secret> {
     let plaintext = serde_json::to_vec(value).ok()?;
     let keyring = context.sso.replica.keyring();
@@ -107,7 +107,7 @@ pub(crate) fn seal<S: SealedToken>(context: &RequestContext<'_>, value: &S) -> O
     Some(format!("{}{}", S::PREFIX, sealed.to_text()).as_str().into())
 }
 
-/// Opens what [`seal`] gave; `None` for anything else.
+/// Reverses [`seal`]. Returns `None` for any other input.
 pub(crate) fn unseal<S: SealedToken>(context: &RequestContext<'_>, text: &str) -> Option<S> {
     let sealed = SealedValue::from_text(text.strip_prefix(S::PREFIX)?).ok()?;
     let keyring = context.sso.replica.keyring();

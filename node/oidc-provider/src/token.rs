@@ -1,4 +1,4 @@
-//! `/oidc/oidcAccessToken`: gives a client tokens for a code, for a refresh token, or for itself.
+//! The token endpoint, `/oidc/oidcAccessToken`.
 
 use axum::Extension;
 use axum::response::Response;
@@ -33,7 +33,7 @@ use castor_util::clock;
 use castor_web::form::Form;
 use castor_web::paths::OIDC_TOKEN;
 
-/// What a client gets.
+/// The result of a successful token request.
 pub(crate) struct IssuedTokens {
     pub(crate) access_token: Secret,
     /// Seconds until the access token expires.
@@ -43,7 +43,7 @@ pub(crate) struct IssuedTokens {
     pub(crate) scopes: Vec<String>,
 }
 
-/// What goes into the tokens of a grant.
+/// The input for the tokens of one grant.
 struct TokenContent<'a> {
     client: &'a ActiveClient,
     grant: &'a AuthorizedGrant,
@@ -57,7 +57,7 @@ struct TokenContent<'a> {
     nonce: Option<&'a str>,
 }
 
-/// Answers `POST /oidc/oidcAccessToken`.
+/// Handles `POST /oidc/oidcAccessToken`.
 pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
@@ -86,14 +86,15 @@ pub(crate) async fn post(
     }
 }
 
-/// Whether a device begins here, as with Apereo CAS. Later it sends a code, too.
+/// Apereo CAS accepts device authorization requests at the token endpoint. Unlike polls, they have
+/// no `code`.
 fn is_device_authorization(form: &Form) -> bool {
     form.single("response_type") == Ok(Some(DEVICE_CODE_RESPONSE_TYPE))
         && !form.has("grant_type")
         && !form.has("code")
 }
 
-/// Tells a program why it gets nothing.
+/// Builds the JSON error response for a client.
 pub(crate) fn error_response(context: &RequestContext<'_>, error: &OAuthTokenError) -> Response {
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::BAD_REQUEST);
     let mut response = json_response(context, status, &error.to_json());
@@ -110,7 +111,6 @@ pub(crate) fn error_response(context: &RequestContext<'_>, error: &OAuthTokenErr
     response
 }
 
-/// How long an access token is valid, in milliseconds.
 pub(crate) fn access_token_lifetime_ms(context: &RequestContext<'_>, client: &ActiveClient) -> u64 {
     let default = context.sso.config.load().oidc.access_token_life.as_millis();
     client
@@ -120,7 +120,7 @@ pub(crate) fn access_token_lifetime_ms(context: &RequestContext<'_>, client: &Ac
         .map_or(default, |seconds| u64::from(seconds) * 1000)
 }
 
-/// The audiences of an access token. A refusal is recorded.
+/// Selects the audiences of an access token, and audits a failure.
 pub(crate) fn select_audiences(
     context: &RequestContext<'_>,
     client: &ActiveClient,
@@ -143,7 +143,7 @@ pub(crate) fn select_audiences(
         })
 }
 
-/// A client discards its grant after `invalid_grant`, so a temporary denial must not say that.
+/// A client discards its grant after `invalid_grant`, so a temporary denial must use another error.
 fn denial_to_error(denial: &Denial) -> OAuthTokenError {
     if denial.is_temporary() {
         OAuthTokenError::TemporarilyUnavailable
@@ -197,7 +197,8 @@ impl OidcServer {
         }
     }
 
-    /// Redeems a code. What the code itself says is checked first, so that nobody who has only seen it can use it up.
+    /// Redeems an authorization code. The client, redirect URI and verifier are checked first, so
+    /// that an attacker who has only seen the code cannot consume it.
     pub(crate) async fn exchange_code(
         &self,
         context: &RequestContext<'_>,
@@ -293,7 +294,8 @@ impl OidcServer {
                 OAuthTokenError::InvalidGrant,
             ));
         }
-        // Many clients repeat the scopes of their first request, also those that they never got.
+        // Many clients repeat the scopes of their first request, including those that were not
+        // granted.
         let exceeds_grant = |scope: &String| {
             !token.scopes.contains(scope)
                 && scope != OFFLINE_ACCESS
@@ -418,7 +420,8 @@ impl OidcServer {
             issuer: settings.issuer.as_deref().unwrap_or(&issuer.identifier),
             subject: &released.subject,
             client_id: id,
-            // *Security*: an API that verifies JWTs could take an ID token with its name for an access token.
+            // *Security*: an API that verifies JWTs could accept an ID token with its audience as
+            // an access token.
             audiences: if settings.has_jwt_access_tokens {
                 &[]
             } else {
@@ -444,13 +447,13 @@ impl OidcServer {
             .map_err(|_| OAuthTokenError::TemporarilyUnavailable)
     }
 
-    /// Whether there is a key that signs for a client.
+    /// Returns whether there is an active key of this type.
     pub(crate) fn can_sign(&self, kind: KeyKind) -> bool {
         find_signing_key(&self.keys.load(), kind).is_some()
     }
 }
 
-/// What a client calls a session: `sid`. It is no credential, and another one at each client.
+/// Derives the `sid` of a session. It differs for each client, and is not a credential.
 pub(crate) fn derive_sid(session: &TicketKey, client: &str) -> String {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 oidc sid v1");
     hasher.update(&session.0).update(client.as_bytes());

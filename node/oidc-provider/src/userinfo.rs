@@ -1,4 +1,4 @@
-//! `/oidc/oidcProfile`: tells a client about the user whose access token it shows.
+//! The userinfo endpoint, `/oidc/oidcProfile`.
 
 use axum::Extension;
 use axum::response::Response;
@@ -12,20 +12,19 @@ use crate::claims::{auth_time, release_claims};
 use crate::client::{json_response, read_form};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 
-/// Why userinfo tells nothing.
 enum UserinfoError {
     Token(BearerError),
-    /// The token is that of a client itself.
+    /// The token comes from the client credentials grant.
     NoUser,
 }
 
-/// Answers `GET /oidc/oidcProfile`.
+/// Handles `GET /oidc/oidcProfile`.
 pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpRequest) -> Response {
     let context = request.context();
     handle_userinfo(&oidc, &context, read_bearer_token(&context)).await
 }
 
-/// Answers `POST /oidc/oidcProfile`. The token may be in the form.
+/// Handles `POST /oidc/oidcProfile`. The token may be in the form.
 pub(crate) async fn post(
     Extension(oidc): Extension<OidcServer>,
     mut request: HttpRequest,
@@ -38,7 +37,6 @@ pub(crate) async fn post(
     handle_userinfo(&oidc, &context, read_bearer_token(&context).or(form_token)).await
 }
 
-/// The token in the header.
 fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
     let header = context.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = header.split_once(' ')?;
@@ -62,7 +60,7 @@ async fn handle_userinfo(
             json!({ "error": "temporarily_unavailable" }),
             None,
         ),
-        // The token is valid, so another one of this kind would not help.
+        // Not `invalid_token`: the token is valid, and a new one of the same kind would not help.
         Err(UserinfoError::NoUser) => (
             StatusCode::FORBIDDEN,
             json!({ "error": "insufficient_scope", "error_description": "the access token belongs to a client, not to a user" }),
