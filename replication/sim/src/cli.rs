@@ -1,4 +1,5 @@
-//! Arguments and exit codes: 0 nothing was broken, 1 something was, 2 wrong usage or files.
+//! The command line. The exit code is 0 if all invariants held, 1 on a violation, and 2 for usage
+//! or file errors.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,7 +16,6 @@ use crate::run::{self, SeedOutcome};
 use crate::world::SimTrace;
 use crate::{clock, seeds, year};
 
-/// Maximum number of threads.
 const MAX_JOBS: usize = 64;
 
 /// After this many violations no new seed is started, because something is thoroughly wrong.
@@ -193,7 +193,7 @@ fn run_many(cli: &Cli, jobs: usize) -> ExitCode {
         },
     );
     progress.finish();
-    // Simulated days in which too little happened prove nothing.
+    // A run with too few requests or faults proves nothing.
     let passed = summary.violations.is_empty() && (summary.seeds == 0 || summary.is_significant());
     print_summary(cli, summary);
     exit_code(passed)

@@ -1,4 +1,5 @@
-//! The promises that clients have received, and what they know. Invariants judge a run by this ledger.
+//! Records what the clients requested and what the cluster acknowledged. The invariants check a run
+//! against this ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub struct UseRecord {
 /// A session or proxy-granting ticket that a client received.
 #[derive(Debug)]
 pub struct SessionRecord {
-    /// Which ticket.
+    /// The ticket's key.
     pub key: TicketKey,
     /// The body.
     pub body: Arc<TicketBody>,
@@ -41,7 +42,7 @@ pub struct SessionRecord {
     pub acked_at: u64,
     /// Whether it lives longer than any run.
     pub long_lived: bool,
-    /// Whether it becomes idle within a run. Each node then deletes it at a moment of its own.
+    /// Whether it reaches its idle timeout within a run. Nodes then delete it at different times.
     pub idles_out: bool,
     /// How many peers had not acknowledged it in time.
     pub missing: usize,
@@ -49,13 +50,13 @@ pub struct SessionRecord {
     pub holders: Vec<ProcessId>,
     /// The latest uses.
     pub uses: Vec<UseRecord>,
-    /// When its end was first requested.
+    /// When its logout was first requested.
     pub logout_requested: Option<u64>,
-    /// When its end was first acknowledged.
+    /// When its logout was first acknowledged.
     pub logout_acked: Option<u64>,
-    /// Processes that knew of its end when this was acknowledged.
+    /// The processes that had its tombstone when the logout was acknowledged.
     pub tombstone_holders: BTreeSet<ProcessId>,
-    /// Whether every process that ran then knew of its end.
+    /// Whether those were all processes running at that time.
     pub logout_reached_all: bool,
 }
 
@@ -74,23 +75,23 @@ pub struct TicketRecord {
     pub accepted: BTreeMap<u8, u64>,
 }
 
-/// What people know of a one-time code.
+/// The attempts to use a one-time code.
 #[derive(Debug, Default)]
 pub struct CodeRecord {
     /// When each attempt first tried to use it.
     pub first_sent: BTreeMap<u64, u64>,
-    /// Attempts that were let in, with the time of the first answer.
+    /// The attempts that succeeded, with the time of their first response.
     pub accepted: BTreeMap<u64, u64>,
 }
 
-/// What is known of the refresh tokens of a grant.
+/// The history of a grant's refresh tokens.
 #[derive(Debug, Default)]
 pub struct GrantRecord {
-    /// The newest token that the application has; 0 before the first answer.
+    /// The newest token that the client has, or 0 before the first response.
     pub newest: u64,
-    /// When each token was shown, and when that was answered.
+    /// The times at which each token was presented, and at which the responses arrived.
     pub presented: BTreeMap<u64, Vec<u64>>,
-    /// When each process first answered to a token with another one.
+    /// When each process first responded to a token with its successor.
     pub replaced: BTreeMap<(u64, ProcessId), u64>,
 }
 
@@ -109,7 +110,7 @@ pub struct OpenRequest {
     pub op: ClientOp,
 }
 
-/// How a session looks on the node that was asked.
+/// Why a node queries its peers about a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LookupReason {
     /// It was not used for too long.
@@ -118,7 +119,7 @@ pub enum LookupReason {
     Unknown,
 }
 
-/// A request.
+/// A client operation.
 #[derive(Debug, Clone)]
 pub enum ClientOp {
     /// Create a session, or a proxy-granting ticket for one.
@@ -129,12 +130,13 @@ pub enum ClientOp {
     Claim(TicketIndex, u8),
     /// Use a one-time code, with the number of the attempt.
     UseCode(CodeId, u64),
-    /// Show a refresh token, by the number of its grant and its own. With the peers that the node believed alive.
+    /// Present a refresh token: the grant, the token's number, and the peers that the node
+    /// considered alive.
     Refresh(SessionIndex, u64, Vec<Member>),
-    /// End a session. With the peers that the node believed alive.
+    /// Log out: the session, and the peers that the node considered alive.
     Logout(SessionIndex, Vec<Member>),
-    /// Ask what other nodes know of a session that looks idle or unknown here, before it is refused. For an
-    /// idle one all must answer, for an unknown one the first that has it.
+    /// Query the peers before refusing a session. For an idle session all must respond; for an
+    /// unknown one, the first copy is enough.
     LookUp(SessionIndex, LookupReason),
 }
 
@@ -145,9 +147,9 @@ pub struct Ledger {
     pub sessions: Vec<SessionRecord>,
     /// All issued tickets.
     pub tickets: Vec<TicketRecord>,
-    /// All one-time codes that somebody tried to use.
+    /// All one-time codes that were tried.
     pub codes: BTreeMap<CodeId, CodeRecord>,
-    /// All grants whose refresh tokens somebody has shown.
+    /// All grants whose refresh tokens were presented.
     pub grants: BTreeMap<SessionIndex, GrantRecord>,
     /// Requests that have not been answered yet.
     pub pending: BTreeMap<u64, OpenRequest>,
@@ -166,7 +168,7 @@ impl Ledger {
             .any(|process| world.is_running(*process))
     }
 
-    /// Whether the end of the session or of its parent has been requested.
+    /// Returns whether a logout was requested for the session or an ancestor.
     pub fn is_logout_requested(&self, index: SessionIndex) -> bool {
         self.sessions.get(index).is_some_and(|session| {
             session.logout_requested.is_some()

@@ -1,9 +1,10 @@
-//! Simulated clusters: the replication engine without its driver, in one queue of events.
+//! A deterministic simulator that runs clusters of replication engines, without the driver, on one
+//! event queue.
 //!
-//! [`world`] has time, network and processes, and judges nothing; the tests of the engine use it too. A
-//! [`plan`] has everything that a seed determines. [`nemesis`] causes faults, [`workload`] makes the requests
-//! of people, [`ledger`] records what they were promised, and [`invariants`] judge it. [`mod@run`] puts them
-//! together.
+//! [`world`] simulates time, network and processes; the engine's tests use it too. A [`plan`] holds
+//! everything that a seed determines. [`nemesis`] injects faults, [`workload`] sends client
+//! requests, [`ledger`] records what was acknowledged, and [`invariants`] check it. [`mod@run`]
+//! puts them together.
 
 /// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
 extern crate castor_mutants as castor_engine;

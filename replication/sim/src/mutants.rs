@@ -1,6 +1,9 @@
-//! Planted defects. For each, seeds are run until one breaks the invariant that the defect must break.
-//! Another broken invariant does not count, because it would hide that nobody checks the rule itself. If no
-//! seed within the limit finds a defect, the workload or the invariants have a hole, and the check fails.
+//! Mutation testing. For each planted defect, seeds are run until one violates the invariant that
+//! the defect is expected to break.
+//!
+//! A violation of a different invariant is not enough, because it would hide that the rule itself
+//! is unchecked. If no seed within the budget finds a defect, the workload or the invariants have a
+//! gap, and the check fails.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -17,7 +20,7 @@ use crate::world::SimTrace;
 /// For each defect the invariant that it must break, and a seed that shows this.
 const MUTANT_CASES: &str = include_str!("../mutants.txt");
 
-/// A line of that file.
+/// A line of `mutants.txt`.
 #[derive(Debug, Clone, Copy)]
 struct MutantCase {
     mutant: Mutant,
@@ -35,7 +38,7 @@ fn find_invariant(name: &str) -> Option<&'static str> {
     NAMES.iter().copied().find(|known| *known == name)
 }
 
-/// Name, invariant, and the seed if one is known.
+/// Parses the mutant's name, the invariant, and an optional seed.
 fn parse_case(line: &str) -> Option<MutantCase> {
     let mut fields = line.split_whitespace();
     Some(MutantCase {
@@ -73,7 +76,7 @@ fn run_guarded(mutant: Mutant, seed: u64, stop_on: StopOn) -> SeedOutcome {
     })
 }
 
-/// The defects to plant. `None` if none has this name, or if it is unknown what one of them breaks.
+/// Returns the mutants to test, or `None` if one of them is not in `mutants.txt`.
 fn select_cases(only: Option<&str>) -> Option<Vec<MutantCase>> {
     let all = Mutant::ALL.iter().map(|mutant| mutant.name);
     let names = only.map_or_else(|| all.collect(), |name| vec![name]);
@@ -201,9 +204,9 @@ fn search_seeds(case: MutantCase, jobs: usize, budget: u64) -> Option<SeedOutcom
     found
 }
 
-/// Shows for each defect in how many of the first `seeds` seeds it breaks which invariant, if no violation
-/// ends a run early. Also shows for each invariant the defects that it found in seeds in which no other
-/// invariant was broken.
+/// Prints how often each mutant violates each invariant in the first `seeds` seeds, with every run
+/// going to its end. Also prints, per invariant, the mutants for which it was the only one violated
+/// in some seed.
 pub(crate) fn print_table(jobs: usize, seeds: u64, only: Option<&str>) -> Option<bool> {
     let cases = select_cases(only)?;
     let stop = AtomicBool::new(false);

@@ -1,4 +1,4 @@
-//! Causes faults at random moments, and ends each of them.
+//! Injects faults at random times, and later reverts them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -32,7 +32,7 @@ pub enum SimFault {
     Stop,
     /// Messages are lost, repeated and delayed everywhere.
     Storm,
-    /// The same in one direction between two nodes.
+    /// Messages are lost, duplicated and delayed in one direction between two nodes.
     DegradedPath,
     /// A link breaks for one of its ends.
     LinkFlap,
@@ -40,11 +40,11 @@ pub enum SimFault {
     ClockStep,
     /// Only votes on service and proxy tickets are lost, repeated and late.
     VoteStorm,
-    /// The line between two sites is cut.
+    /// Two sites are partitioned from each other.
     SitePartition,
     /// All processes of a site die at once.
     SiteLoss,
-    /// Another list of voters on one-time codes is configured, and the nodes start again one after the other.
+    /// The target list of voters changes.
     NewVoters,
     /// A voter restarts, and then forms a quorum with those that have missed the latest decisions.
     ForgetfulQuorum,
@@ -70,7 +70,7 @@ impl SimFault {
         Self::ForgetfulQuorum,
     ];
 
-    /// How often runs of this flavour choose it.
+    /// Returns the relative frequency of this fault in a scenario.
     fn weight(self, scenario: FaultScenario) -> u64 {
         use FaultScenario::{
             Clocks, Codes, Contention, Cuts, Refresh, Restarts, Sites, SlowBootstrap, Stops,
@@ -103,7 +103,7 @@ impl SimFault {
     }
 }
 
-/// Ends a fault.
+/// A scheduled action that continues or reverts a fault.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowUp {
     Start(usize),
@@ -215,7 +215,7 @@ impl Nemesis {
         }
     }
 
-    /// Causes a fault. Returns whether this was possible.
+    /// Injects a fault, and returns whether that was possible.
     fn inject(&mut self, world: &mut World, fault: SimFault) -> bool {
         let running: Vec<usize> = world.running().map(|(i, _)| i).collect();
         let Some(victim) = self.random.pick(&running) else {
@@ -228,7 +228,7 @@ impl Nemesis {
         let duration = self.random_duration();
         let end = world.now + duration;
         match fault {
-            // The last running node rarely dies, because then nothing is left to judge.
+            // Rarely crash the last running node, because that leaves nothing to check.
             SimFault::Crash if running.len() == 1 && !self.random.once_in(10) => return false,
             SimFault::Crash => {
                 world.crash(victim);
@@ -295,7 +295,7 @@ impl Nemesis {
         storm
     }
 
-    /// Attempts for one ticket overlap if each hears of the others late or never.
+    /// Returns a profile with late and lost votes, under which ballots for one ticket overlap.
     fn vote_storm(&mut self) -> NetworkProfile {
         NetworkProfile {
             delay: (100, self.random.pick(&[1, 3, 60]).unwrap_or(3) * MS),
@@ -324,7 +324,8 @@ impl Nemesis {
         true
     }
 
-    /// Gives any target to all nodes, or to some. One of them may lose its disk, and a partition may interrupt the change.
+    /// Gives all or some nodes a random voter target. One node may lose its disk, and a partition
+    /// may interrupt the change.
     fn change_voters(&mut self, world: &mut World, node: usize) -> bool {
         let chosen = (0..world.size()).filter(|i| *i == node || self.random.once_in(2));
         let target: Vec<_> = chosen
@@ -413,7 +414,8 @@ impl Nemesis {
     fn step_clock(&mut self, world: &mut World, victim: usize, end: u64) -> bool {
         let base_skew = &self.skew_ms;
         let is_wrong = |i: usize| i != victim && world.skew_ms[i] != base_skew[i];
-        // One-time codes follow the time that most hosts show.
+        // One-time codes follow the majority of the host clocks, so only one may be wrong at a
+        // time.
         if self.scenario == FaultScenario::Codes && (0..world.size()).any(is_wrong) {
             return false;
         }
@@ -443,7 +445,7 @@ impl Nemesis {
     fn run_follow_up(&mut self, world: &mut World, action: FollowUp) {
         match action {
             FollowUp::Start(i) if world.nodes[i].is_none() => {
-                // Nobody corrects the date of a voter that decides alone.
+                // No peer can correct the wall time of a sole voter.
                 let stored = world.voter_disks[i]
                     .as_ref()
                     .and_then(|record| record.list.as_ref());
@@ -490,12 +492,13 @@ impl Nemesis {
         }
     }
 
-    /// Ends all faults: whatever is due later happens now.
+    /// Reverts all faults immediately.
     pub fn stop(&mut self, world: &mut World) {
         self.follow_ups.clear();
         self.next_fault = u64::MAX;
         world.disturb_all();
-        // Filling needs hundreds of parts, so long delays would make it slow. They are a fault as well.
+        // A bootstrap needs hundreds of parts, so long delays would slow it down. They are treated
+        // as a fault too.
         let (low, high) = self.base_network.delay;
         world.network = NetworkProfile {
             delay: (low, high.min(MAX_HEALED_DELAY)),
@@ -538,7 +541,7 @@ fn site_of(world: &World, node: usize) -> Vec<bool> {
     zones.map(|zone| *zone == world.zones[node]).collect()
 }
 
-/// Cuts every way between the two sides.
+/// Cuts all links between the two sides, and returns them.
 fn split(world: &mut World, side: &[bool]) -> Vec<(usize, usize)> {
     let mut links = Vec::new();
     for a in 0..side.len() {

@@ -8,7 +8,6 @@ use std::time::Instant;
 use crate::clock;
 use crate::run::{InvariantViolation, SeedOutcome};
 
-/// How many outcomes may wait to be processed.
 const RESULT_QUEUE_LEN: usize = 64;
 
 /// The limits of a run of seeds.
@@ -21,14 +20,14 @@ pub struct BatchLimits<'a> {
     pub stop: &'a AtomicBool,
 }
 
-/// How many threads this machine can run at once, but at most `most`.
+/// Returns the machine's parallelism, capped at `max`.
 pub fn available_threads(max: usize) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     cores.clamp(1, max)
 }
 
-/// Calls `work(0)`, `work(1)` and so on until one returns nothing, and passes on each result as soon as it is
-/// there.
+/// Executes `work(0)`, `work(1)` and so on in parallel until `work` returns `None`, and passes each
+/// result to `on_result` as it arrives.
 pub fn run<W, R: Send>(
     limits: &BatchLimits<'_>,
     work: impl Fn(u64) -> Option<W> + Sync,

@@ -23,13 +23,13 @@ pub enum FaultScenario {
     /// The cluster is larger than a view, votes are lost, repeated and late, and most tickets have competing
     /// claims.
     Contention,
-    /// Processes die and restart, and fill slowly while the other nodes change.
+    /// Processes crash and restart, and bootstrap slowly while the other nodes keep changing.
     SlowBootstrap,
-    /// The nodes are at two sites. The line between them is cut, and a whole site is lost.
+    /// The nodes are at two sites, which get partitioned or fail as a whole.
     Sites,
-    /// People use one-time codes, while voters start again and their list changes.
+    /// Users present one-time codes while voters restart and their list changes.
     Codes,
-    /// Applications refresh their tokens, while answers get lost and nodes do not reach each other.
+    /// Clients refresh their tokens while responses are lost and nodes are partitioned.
     Refresh,
     /// Thirty nodes. Processes die while their last changes have reached only some of the others.
     Thirty,
@@ -77,7 +77,7 @@ pub struct EngineLimits {
     pub max_batch_deltas: usize,
     /// Bytes in a message.
     pub batch_bytes: usize,
-    /// Operations under way.
+    /// Concurrent operations.
     pub max_operations: usize,
     /// Service and proxy tickets.
     pub max_single_use: usize,
@@ -110,7 +110,7 @@ impl EngineLimits {
         }
     }
 
-    /// No request is refused for a limit, and a view is smaller than the cluster.
+    /// Raises the limits so that no request is refused, and fixes the view size at three.
     fn for_votes(self) -> Self {
         Self {
             view_size: 3,
@@ -121,7 +121,7 @@ impl EngineLimits {
         }
     }
 
-    /// Writes them to a configuration.
+    /// Applies the limits to an engine's configuration.
     pub fn apply(&self, config: &mut Config) {
         config.view_size = self.view_size;
         config.max_log_deltas = self.max_log_deltas;
@@ -134,30 +134,27 @@ impl EngineLimits {
     }
 }
 
-/// Of this many successive seeds one has the flavour `Contention`, one has `Filling`, and one has slow
-/// streams, always at the same place.
+/// The seed modulo this number selects `Contention`, `SlowBootstrap` or slow streams.
 const CYCLE: u64 = 8;
 const CONTENTION_SLOT: u64 = 5;
 const SLOW_BOOTSTRAP_SLOT: u64 = 2;
 const SLOW_STREAM_SLOT: u64 = 6;
-/// Of twice as many one has the flavour `Sites`, at a place where no known seed is.
+/// This and the following slots are modulo twice the cycle. No known seed has the slot of `Sites`.
 const SITES_SLOT: u64 = 7;
-/// The same for `Codes`.
 const CODES_SLOT: u64 = 12;
-/// The same for `Refresh`.
 const REFRESH_SLOT: u64 = 15;
-/// The same for runs with `cluster.expect`, and for those whose silent seeds refuse.
+/// The slots for runs with `cluster.expect`, and for runs whose silent seeds refuse.
 const EXPECT_SLOT: u64 = 3;
 const REFUSE_SLOT: u64 = 11;
-/// Seeds that differ by a multiple of this have the same place in all these patterns.
+/// Seeds that differ by a multiple of this have the same slots.
 pub const PERIOD: u64 = 8 * CYCLE;
 /// One in four of the seeds with `Codes`.
 const KEEPS_VOTERS_SLOT: u64 = CODES_SLOT + 4 * CYCLE;
 
-/// The seeds from this one on have the flavour `Thirty`. No simulated year gets so far.
+/// Seeds from this one on use the scenario `Thirty`. A simulated year never gets this far.
 pub const FIRST_THIRTY_NODE_SEED: u64 = 30_000_000_000;
 
-/// The flavours of the other seeds.
+/// The scenarios of seeds that have no special slot.
 const GENERAL_SCENARIOS: [FaultScenario; 8] = [
     FaultScenario::Mixed,
     FaultScenario::Mixed,
@@ -189,7 +186,7 @@ const BASE_NETWORKS: [NetworkProfile; 5] = [
     },
 ];
 
-/// The seeds of the flavour `Contention`, in order.
+/// Returns the `index`-th seed with the scenario `Contention`.
 pub(crate) fn contention_seed(index: u64) -> u64 {
     index * CYCLE + CONTENTION_SLOT
 }
@@ -281,7 +278,7 @@ impl SimPlan {
                 };
             }
         } else if seed % CYCLE == SLOW_STREAM_SLOT {
-            // Changes arrive late, but questions are answered at once.
+            // Deltas arrive late, while the other lanes stay fast.
             limits.max_batch_deltas = limits.max_batch_deltas.max(16);
             limits.batch_bytes = limits.batch_bytes.max(8_000);
             let delay = (1_000, 100_000);

@@ -17,7 +17,7 @@ pub(crate) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    /// Towards `total` steps, or without an end if it is `None`.
+    /// Creates a display for `total` steps, or an open-ended one for `None`.
     pub(crate) fn new(total: Option<u64>) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());

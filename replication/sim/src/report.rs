@@ -1,5 +1,4 @@
-//! The results of many seeds: sums, whether the simulated days count, and the command that repeats each
-//! violation.
+//! Summarizes the results of many seeds, with the command that reproduces each violation.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +10,10 @@ use crate::run::{MAX_HEAL_TIME, SeedOutcome};
 /// A day in microseconds.
 pub const DAY: u64 = 86_400_000_000;
 
-/// A simulated day counts only with at least this many requests per simulated second.
+/// Simulated time is significant only with at least this request rate.
 const MIN_OPERATIONS_PER_SECOND: f64 = 10.0;
 
-/// A simulated day counts only with at least one fault in this many simulated seconds.
+/// Simulated time is significant only with at least this fault rate.
 const MAX_SECONDS_PER_FAULT: f64 = 10.0;
 
 /// Whether there were enough requests and faults for this many simulated microseconds.
@@ -24,7 +23,7 @@ pub fn has_enough_activity(time: u64, operations: u64, faults: u64) -> bool {
         && faults as f64 * MAX_SECONDS_PER_FAULT >= seconds
 }
 
-/// Sums over seeds.
+/// Totals over many seeds.
 #[derive(Debug, Default, Clone)]
 pub struct SimSummary {
     /// Number of seeds.
@@ -79,7 +78,7 @@ impl SimSummary {
         self.faults.values().sum()
     }
 
-    /// Whether there were enough requests and faults for the simulated days to count.
+    /// Returns whether there were enough requests and faults for the simulated time.
     pub fn is_significant(&self) -> bool {
         has_enough_activity(self.time, self.operations, self.faults())
     }

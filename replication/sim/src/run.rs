@@ -127,7 +127,7 @@ impl Simulation {
         world.skew_ms.clone_from(&plan.skew_ms);
         world.drift_ppm.clone_from(&plan.drift_ppm);
         if plan.scenario == FaultScenario::Codes {
-            // A node that has started again votes after some seconds, and not only after a minute.
+            // Short steps let a restarted node vote after seconds rather than a minute.
             world.step_ms = 4_000;
             world.recovers_votes = true;
             world
@@ -137,7 +137,7 @@ impl Simulation {
             world.max_voter_round = [10_000, 150_000, 900_000][(plan.seed % 3) as usize];
         }
         if plan.scenario == FaultScenario::Refresh {
-            // A token is replaced after seconds, and not only after a minute.
+            // Rotate tokens after seconds rather than a minute.
             world.refresh_grace_ms = 3_000;
         }
         world.expects_all = plan.expects_all();
@@ -163,7 +163,6 @@ impl Simulation {
         (0..self.world.size()).for_each(|i| self.world.start(i));
     }
 
-    /// Runs the phase with faults.
     fn run_fault_phase(&mut self, length: u64) {
         let end = self.world.now + length;
         while self.world.now < end && self.violation.is_none() {

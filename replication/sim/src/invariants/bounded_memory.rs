@@ -1,5 +1,5 @@
-//! Memory is limited, and ended tickets are deleted: operations, service tickets and sessions stay within
-//! their limits, the gauges are right, and nothing is left when everything has ended.
+//! Operations, service tickets and sessions stay within their limits, the gauges are accurate, and
+//! expired tickets are deleted.
 
 use castor_proto::ticket::TicketKind;
 
@@ -8,7 +8,7 @@ use crate::ledger::Ledger;
 use crate::plan::{EngineLimits, SimPlan};
 use crate::world::{SimNode, World};
 
-/// How long after its end a ticket must be deleted, milliseconds.
+/// How soon after its expiry a ticket must be deleted.
 const MAX_DELETION_DELAY_MS: u64 = 8_000;
 
 pub(super) struct BoundedMemory {
@@ -24,7 +24,7 @@ impl BoundedMemory {
         }
     }
 
-    /// Operations that clients have not asked for: comparisons, and shards on their way.
+    /// The allowance for comparisons and shard requests, which no client started.
     fn internal_operations(&self) -> usize {
         9 * self.size
     }
@@ -44,7 +44,7 @@ impl BoundedMemory {
                 status.single_use_tickets
             ));
         }
-        // During a broken link, each side may have filled up separately.
+        // During a partition, each side may have reached the limit separately.
         let gauges = node.store.gauges();
         let limit = self.limits.max_entries.saturating_add(8) * self.size;
         for kind in [TicketKind::Tgt, TicketKind::Pgt] {
@@ -75,7 +75,7 @@ impl Invariant for BoundedMemory {
         for (i, node) in world.running() {
             self.check_limits(i, node)?;
             let status = node.engine.status();
-            // Nobody has asked for anything for longer than any operation may take.
+            // The last request was longer ago than any operation may take.
             if status.operations > 2 * self.size {
                 return Err(format!(
                     "node {i} has {} operations left",

@@ -1,5 +1,5 @@
-//! At most one attempt uses a one-time code or another value, and it gets the same answer when it is soon sent again. After that
-//! no attempt that begins later uses an older code of the same credential.
+//! At most one attempt consumes a one-time token, and a prompt retry gets the same response. No
+//! attempt that starts afterwards consumes an older code of the same credential.
 
 use castor_engine::{ClaimOutcome, Reply};
 

@@ -1,5 +1,5 @@
-//! When all faults have ended, all nodes become ready within the time for healing, have the same tickets and
-//! tell the right time, and their maintained digests match their stores.
+//! After all faults have ended, all nodes become ready in time, hold the same tickets, report the
+//! correct wall time, and have digests that match their stores.
 
 use castor_proto::delta::Entry;
 
@@ -7,11 +7,10 @@ use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
 use crate::world::{SimNode, World};
 
-/// Each node deletes a ticket at a moment of its own, so tickets that end within this time are ignored,
-/// milliseconds.
+/// Nodes delete expired tickets at different times, so tickets this close to their expiry are
+/// ignored.
 const EXPIRY_MARGIN_MS: u64 = 10_000;
 
-/// How wrong the date that a node tells may be, milliseconds.
 const MAX_WALL_ERROR_MS: u64 = 2_500;
 
 pub(super) struct Convergence;
@@ -30,7 +29,7 @@ pub(crate) fn has_healed(world: &World, ledger: &Ledger) -> bool {
         && find_wall_time_error(world).is_none()
 }
 
-/// A node that tells applications a wrong time, and the difference.
+/// Returns a node whose wall time is wrong, with the error in milliseconds.
 fn find_wall_time_error(world: &World) -> Option<(usize, i64)> {
     let skew = |(i, node): (usize, &SimNode)| {
         let reported = node

@@ -1,5 +1,5 @@
-//! No session is refused as idle that another reachable node has served within the limit. And an idle session
-//! is not destroyed.
+//! A session is not refused as idle if a reachable node has served it within its idle timeout. An
+//! idle session is never destroyed.
 
 use castor_engine::{Reply, TicketLiveness};
 
@@ -11,7 +11,7 @@ use crate::world::{MS, SimNode, World};
 /// Difference between clocks in a run without wrong clocks, milliseconds.
 const MAX_SKEW_MS: u64 = 500;
 
-/// After this time links are up, and heartbeats have told who is there.
+/// After this long, links are up and heartbeats have been exchanged.
 const LINK_SETTLE_TIME: u64 = 3_000 * MS;
 
 pub(super) struct Idle;
@@ -44,7 +44,7 @@ impl Invariant for Idle {
         let now = node.store.ticket_time(world.mono(request.node));
         let idle = session.body.idle_ms;
         let refused = match node.store.find(&session.key) {
-            // One of the other nodes has it. Now all are asked before it is refused.
+            // A peer had the session. All peers are queried next, before it could be refused.
             Some(_) if *reason == LookupReason::Unknown => false,
             Some(ticket) => ticket.liveness(now) == TicketLiveness::Idle,
             // It is unknown, and some node has not answered, so 503 is right.
@@ -59,7 +59,7 @@ impl Invariant for Idle {
             return Ok(());
         }
         let limit = (idle.saturating_sub(MAX_SKEW_MS)) * MS;
-        // The others do not know yet of a use that happened while they were asked.
+        // Ignore uses that completed after the query was sent.
         let recent = |usage: &&UseRecord| {
             usage.acked_at <= request.sent_at
                 && world.now.saturating_sub(usage.requested_at) < limit

@@ -17,7 +17,7 @@ pub(super) struct Lag {
     positions: BTreeMap<(ProcessId, ProcessId), StreamPosition>,
 }
 
-/// How far a peer has come in the stream of an origin.
+/// A peer's position in an origin's stream.
 #[derive(Default)]
 struct StreamPosition {
     /// The last change that it has acknowledged.
@@ -25,8 +25,8 @@ struct StreamPosition {
     /// The stream has skipped changes that the peer lacks. Until they are repaired, only the engine knows how
     /// old the lag is.
     has_gap: bool,
-    /// When the oldest of these changes was made. It is set until an answer in a comparison may have closed
-    /// the gap; until then the lag must be at least as old.
+    /// The sequence number of the oldest skipped delta, until a comparison may have closed the gap.
+    /// The reported lag must be at least its age.
     oldest_skipped: Option<u64>,
     /// Where the stream started the last time.
     stream_start: u64,
@@ -35,8 +35,8 @@ struct StreamPosition {
 }
 
 impl StreamPosition {
-    /// The stream goes on after skipped changes. A peer that has nothing at all gets them from others as
-    /// well.
+    /// Records that the stream skipped deltas. A peer that has none of the stream also gets them
+    /// from other nodes.
     fn record_gap(&mut self) {
         self.has_gap = true;
         if self.acked > 0 {
@@ -54,7 +54,7 @@ impl Lag {
         }
     }
 
-    /// The least and the greatest lag that fit what the peer has acknowledged.
+    /// Returns the bounds of the lag, given what the peer has acknowledged.
     fn expected_lag(
         &self,
         world: &World,
@@ -110,7 +110,7 @@ impl Lag {
     }
 }
 
-/// A node that fills itself has no reported lag.
+/// No lag is reported for a bootstrapping peer.
 fn is_serving(peer: &PeerStatus) -> bool {
     matches!(peer.phase, Some(Phase::Ready | Phase::Draining))
 }
@@ -127,7 +127,7 @@ impl Invariant for Lag {
                     position.acked = upto.max(position.acked);
                 }
             }
-            // Whatever was skipped before, the peer says again what it has.
+            // A subscription restates the peer's position, regardless of earlier gaps.
             ObservedMessage::Subscribed { origin, peer, have } => {
                 if let Some(position) = self.positions.get_mut(&(origin, peer)) {
                     position.acked = have;

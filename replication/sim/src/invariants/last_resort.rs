@@ -1,5 +1,6 @@
-//! A node in a minority is the reverse proxy's last resort, and every node of a whole cluster is preferred (rule 39). A
-//! node that expects a cluster, or was refused by one, does not become ready alone (rule 40).
+//! A node in a minority is the reverse proxy's last resort, and every node of a fully connected
+//! cluster is preferred (rule 39). A node that expects a cluster, or was refused by one, does not
+//! become ready alone (rule 40).
 
 use castor_engine::EngineEvent;
 

@@ -1,6 +1,8 @@
-//! What must always hold, with one file for each invariant. An invariant sees every answer, looks at the
-//! world once a second, and judges it when everything has healed. It knows what no node can know, and nothing
-//! about how the engine works.
+//! The invariants of the cluster, one per file.
+//!
+//! An invariant sees every response, inspects the world once a second, and makes a final check
+//! after the cluster has healed. It has a global view that no node has, and does not depend on how
+//! the engine works.
 
 mod bounded_memory;
 mod code_once;
@@ -26,20 +28,20 @@ use crate::plan::SimPlan;
 use crate::workload::ClientResponse;
 use crate::world::{ObservedMessage, World};
 
-/// `Err` describes what was broken.
+/// The result of a check. `Err` describes the violation.
 pub type InvariantResult = Result<(), String>;
 
 /// One property of the whole cluster.
 pub trait Invariant {
-    /// Its name, which is that of its file.
+    /// Returns the invariant's name, which is also its file name.
     fn name(&self) -> &'static str;
 
-    /// A client got an answer. The ledger already has it.
+    /// Called for each response to a client, after the ledger has recorded it.
     fn on_response(&mut self, _: &World, _: &Ledger, _: &ClientResponse) -> InvariantResult {
         Ok(())
     }
 
-    /// A node has reported something.
+    /// Called for each event that a node emits.
     fn on_event(
         &mut self,
         _: &World,
@@ -50,15 +52,15 @@ pub trait Invariant {
         Ok(())
     }
 
-    /// A message was delivered and processed.
+    /// Called after a message was delivered and processed.
     fn on_message(&mut self, _: &World, _: ObservedMessage) {}
 
-    /// A second has passed.
+    /// Called once per simulated second.
     fn on_tick(&mut self, _: &World, _: &Ledger) -> InvariantResult {
         Ok(())
     }
 
-    /// All faults have ended and the time for healing is over.
+    /// Called when all faults have ended and the time for healing is over.
     fn on_healed(&mut self, _: &World, _: &Ledger) -> InvariantResult {
         Ok(())
     }

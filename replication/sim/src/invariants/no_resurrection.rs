@@ -1,6 +1,7 @@
-//! An ended session stays ended. When a logout is answered, all peers that are said to know it do know it.
-//! From then on they accept nothing of the session and do not vote for its tickets, and the session never
-//! comes back.
+//! A destroyed session stays destroyed.
+//!
+//! When a logout is acknowledged, every peer that it reports as informed has the tombstone. These
+//! peers no longer accept the session or vote for its tickets, and the session never reappears.
 
 use castor_engine::{Destroyed, EngineEvent, Reply};
 use castor_proto::ids::Member;
@@ -11,14 +12,14 @@ use crate::ledger::{ClientOp, Ledger, SessionIndex, SessionRecord};
 use crate::workload::ClientResponse;
 use crate::world::{MS, SimNode, World, is_valid};
 
-/// After this long without any fault, two nodes know the same.
+/// After this long without a fault, two nodes have the same state.
 const SETTLE_TIME: u64 = 10_000 * MS;
 
-/// Each node deletes a ticket at a moment of its own, so tickets that end within this time are ignored,
-/// milliseconds.
+/// Nodes delete expired tickets at different times, so tickets this close to their expiry are
+/// ignored.
 const EXPIRY_MARGIN_MS: u64 = 10_000;
 
-/// A change that was acknowledged longer ago than this is no longer on its way.
+/// A change that was acknowledged longer ago than this is no longer in flight.
 const MAX_FLIGHT_TIME: u64 = 500 * MS;
 
 pub(super) struct NoResurrection;
@@ -119,8 +120,8 @@ impl Invariant for NoResurrection {
     }
 }
 
-/// If the answer says that no peer is missing, every peer that was believed alive all the time must know the
-/// logout.
+/// If the reply reports no missing peer, every peer that was considered alive throughout must have
+/// the tombstone.
 fn check_logout_replicated(
     world: &World,
     ledger: &Ledger,
@@ -155,7 +156,7 @@ fn check_logout_replicated(
     }
 }
 
-/// The session and its parent, if their ends were acknowledged before `asked`.
+/// Returns those of the session and its ancestors whose logout was acknowledged before `time`.
 fn ended_before(ledger: &Ledger, index: SessionIndex, time: u64) -> Vec<&SessionRecord> {
     let mut ended = Vec::new();
     let mut next = Some(index);
@@ -168,8 +169,8 @@ fn ended_before(ledger: &Ledger, index: SessionIndex, time: u64) -> Vec<&Session
     ended
 }
 
-/// A request was accepted although it came after the acknowledged end. This is allowed only if neither the
-/// node that answered nor a majority of the view had heard of the end.
+/// Checks a request that was accepted after an acknowledged logout. This is allowed only if neither
+/// the responding node nor a majority of the view had the tombstone.
 fn check_acceptance(
     world: &World,
     session: &SessionRecord,
@@ -196,8 +197,8 @@ fn check_acceptance(
         session.tombstone_holders.contains(&node.process)
             && world.quiet_between(request.node, i) > SETTLE_TIME
     };
-    // Even if no node that knew of the end is left, nothing may come back: a node that started since then got
-    // the session only together with its end.
+    // This holds even if all informed nodes are gone, because a node that started later received
+    // the session only together with its tombstone.
     let restarted = world.nodes[request.node].as_ref().filter(|node| {
         let started_later = session
             .logout_acked

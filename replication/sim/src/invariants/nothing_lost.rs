@@ -1,5 +1,5 @@
-//! An acknowledged session survives as long as one process lives that had it then. In the end every node has
-//! it, a node that says it is ready has it, and nobody is refused who can be served.
+//! An acknowledged session survives as long as any process that held it at that time. Every ready
+//! node has it, every node has it after healing, and no request that could be served is refused.
 
 use castor_engine::{ClaimOutcome, CreateTicketError, EngineEvent, Reply};
 use castor_proto::message::Phase;
@@ -9,10 +9,10 @@ use crate::ledger::{ClientOp, Ledger, SessionIndex, SessionRecord};
 use crate::workload::ClientResponse;
 use crate::world::{MS, World};
 
-/// After this long without any fault, two nodes know the same.
+/// After this long without a fault, two nodes have the same state.
 const SETTLE_TIME: u64 = 10_000 * MS;
 
-/// A session that was acknowledged longer ago than this is no longer on its way.
+/// A session that was acknowledged longer ago than this is no longer in flight.
 const MAX_FLIGHT_TIME: u64 = 500 * MS;
 
 pub(super) struct NothingLost;
@@ -53,8 +53,8 @@ impl Invariant for NothingLost {
         Ok(())
     }
 
-    /// When a node becomes ready, it must have everything that other ready nodes have, except what is on its
-    /// way.
+    /// A node that becomes ready must have everything that other ready nodes have, except changes
+    /// in flight.
     fn on_event(
         &mut self,
         world: &World,
@@ -109,7 +109,7 @@ impl Invariant for NothingLost {
     }
 }
 
-/// Short-lived sessions are not judged.
+/// Only long-lived sessions are checked.
 fn is_long_lived(ledger: &Ledger, index: SessionIndex) -> bool {
     let session = ledger.sessions.get(index);
     session.is_some_and(|session| session.long_lived)

@@ -1,5 +1,5 @@
-//! A node that names a place in the stream of a dead process has every change up to there. Others rely on it: they compare only
-//! with a node that names a later place than their own.
+//! A node that reports a position in the stream of a dead process has every delta up to it. Its
+//! peers rely on this, because they compare only with a node that is ahead of them.
 
 use castor_proto::delta::Entry;
 
@@ -7,7 +7,7 @@ use super::{Invariant, InvariantResult};
 use crate::ledger::Ledger;
 use crate::world::{SimNode, World};
 
-/// How many changes before a place are looked at. Nodes differ in the last ones.
+/// The number of deltas before a position that are checked. Nodes differ only in the last few.
 const CHECKED_DELTAS: usize = 16;
 
 pub(super) struct ReportedPositions;
@@ -18,7 +18,7 @@ impl Invariant for ReportedPositions {
     }
 
     fn on_tick(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
-        // Each node deletes a short-lived session at a moment of its own.
+        // Nodes delete short-lived sessions at different times.
         let is_long_lived = |delta: &Entry| {
             let mut sessions = ledger.sessions.iter();
             sessions.any(|session| session.key == delta.key && session.long_lived)

@@ -1,4 +1,5 @@
-//! An application that shows a refresh token again soon is never taken for a thief, and whoever shows it late is one.
+//! Presenting a refresh token again within the grace period never destroys the grant. Presenting it
+//! long after its rotation always does.
 
 use castor_engine::{Reply, TokenRotation};
 
@@ -42,8 +43,8 @@ impl Invariant for RefreshTokens {
             Reply::Refreshed(TokenRotation::Next(next)) => {
                 let replaced = record.replaced.get(&(*presented, response.request.process));
                 let had_rotated = replaced.is_some_and(|at| *at < response.request.sent_at);
-                // A node that has not heard of the successor replaces the token when it is shown there, or learns of the successor
-                // from it. Then the answer is repeated as long after that.
+                // A node that has not received the rotation rotates the token itself, or finds out
+                // when the successor is presented. The grace period then starts from that time.
                 let earlier = |at: &u64| *at < response.request.sent_at;
                 let last = times_of(*presented)
                     .chain(times_of(presented + 1))

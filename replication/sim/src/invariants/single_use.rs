@@ -1,5 +1,5 @@
-//! At most one claim of a ticket is answered as valid. If this request is sent again, it gets the same answer
-//! for five seconds.
+//! At most one claim of a ticket succeeds. A retry of that request gets the same response for five
+//! seconds.
 
 use castor_engine::{ClaimOutcome, EngineEvent, Reply};
 use castor_proto::ticket::TicketKey;
@@ -9,8 +9,8 @@ use crate::ledger::{ClientOp, Ledger};
 use crate::workload::ClientResponse;
 use crate::world::{MS, World};
 
-/// A claim gets its answer again for five seconds after the decision. This is a little less, because clocks
-/// drift and are read in whole milliseconds.
+/// Slightly less than the engine's five seconds, because clocks drift and are read in whole
+/// milliseconds.
 pub(super) const REPLAY_WINDOW: u64 = 4_900 * MS;
 
 pub(super) struct SingleUse;

@@ -1,5 +1,5 @@
-//! Within one process, whatever only grows never goes back: last uses, ends, positions in streams. And no
-//! process is told to exit because its memory went back, because none did.
+//! Within one process, last uses, tombstones and stream positions never go back. No process is
+//! fenced, since the simulation never rolls back its state.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ impl Monotonicity {
     }
 }
 
-/// Whether the present state includes everything that was known before.
+/// Checks that `current` includes everything in `before`.
 fn check_monotonic(before: &Entry, current: Option<&Entry>) -> InvariantResult {
     let Some(current) = current else {
         return Err("an entry was forgotten before its end".into());

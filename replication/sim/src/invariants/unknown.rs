@@ -1,5 +1,6 @@
-//! A node never claims to speak for the whole cluster while another node disagrees (rule 38). A session that "no node
-//! has" is on no node, and a logout that "missed no node" has left it live on none.
+//! A result that is reported as complete holds for every node (rule 38). A session reported as
+//! unknown everywhere is on no node, and a logout that missed no node has left the session live on
+//! none.
 
 use castor_engine::Reply;
 

@@ -1,5 +1,5 @@
-//! People who use one-time codes. Others have seen the code and are as fast, and a proxy sends requests again. The same happens
-//! with other values that nobody has issued.
+//! The workload for TOTP codes and other one-time tokens. Attackers who have seen a code race its
+//! user, and a reverse proxy retries requests.
 
 use castor_engine::{AcceptorSet, Code, Command, OneTimeToken, Value};
 use castor_proto::ids::ClaimId;
@@ -11,12 +11,14 @@ use crate::world::World;
 /// How many credentials there are.
 const CREDENTIALS: u64 = 6;
 
-/// From this number on, what a credential shows is no code, but a value that can be used for this many steps.
+/// Credentials from this number on produce values instead of codes. A value is valid for
+/// `VALUE_STEPS` steps.
 pub(crate) const FIRST_VALUE_CREDENTIAL: u8 = 100;
 const VALUE_STEPS: u64 = 10;
 
 impl Workload {
-    /// Somebody reads a code, on a phone whose clock may be wrong by a step, and some use it.
+    /// Picks a code from an authenticator whose clock may be off by one step, and schedules
+    /// attempts to use it.
     pub(super) fn schedule_code_uses(&mut self, world: &World) {
         let time_step =
             world.true_time() / world.step_ms + self.random.pick(&[0, 1, 1, 1, 2]).unwrap_or(1) - 1;
@@ -40,7 +42,7 @@ impl Workload {
         }
     }
 
-    /// Does what a request handler does: looks whether the code is one of the present ones, then uses it.
+    /// Acts like a request handler: checks that the code is current, and then claims it.
     pub(super) fn use_code(&mut self, world: &mut World, node: usize, code: CodeId, attempt: u64) {
         let (credential, step) = code;
         let steps = if credential < FIRST_VALUE_CREDENTIAL {

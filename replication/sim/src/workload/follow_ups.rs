@@ -1,11 +1,12 @@
-//! What follows from an answer. A ticket is used, raced for or sent again. A session is used shortly before
-//! and after its idle limit. After a sign-out, everything is tried that must not work.
+//! The requests that follow a response. A new ticket is claimed once, concurrently or repeatedly. A
+//! session is used just before and after its idle timeout. After a logout, everything that must
+//! fail is tried.
 
 use super::{ClientAction, Workload};
 use crate::world::{MS, World};
 
 impl Workload {
-    /// A ticket was issued. Decides who uses it, and how.
+    /// Schedules the claims on a new ticket.
     pub(super) fn after_issue(&mut self, world: &World, ticket: usize) {
         let session = self.ledger.tickets.get(ticket).map_or(0, |t| t.session);
         let first = world.now + self.random.between(100, 30_000);
@@ -48,7 +49,7 @@ impl Workload {
                 let second = first + self.random.below(2_000);
                 self.claim_at(second, ticket, node, claim);
             }
-            // Uses shortly before and after its end.
+            // Claims before and after its expiry.
             _ => {
                 for claim in 1..4 {
                     let node = self.random_node(world);
@@ -60,7 +61,7 @@ impl Workload {
         self.probe_idle_timeout(world, session);
     }
 
-    /// Asks every node for two claims, so that attempts outbid each other again and again.
+    /// Sends one of two claims to every node, twice, so that ballots keep preempting each other.
     fn schedule_dueling_claims(&mut self, world: &World, ticket: usize, first: u64) {
         let spread = self.random.pick(&[1, 40, 400]).unwrap_or(40) * MS;
         for node in 0..world.size() {
@@ -130,7 +131,7 @@ impl Workload {
         }
     }
 
-    /// Somebody has signed out, so no ticket of that session may work any more.
+    /// Tries a session and its tickets after its logout. All of these requests must fail.
     pub(super) fn after_logout(&mut self, world: &World, session: usize) {
         let is_descendant = |ticket: &crate::ledger::TicketRecord| {
             let owner = self.ledger.sessions.get(ticket.session);
@@ -153,14 +154,14 @@ impl Workload {
             self.schedule(later, ClientAction::Use { session, node });
         }
         if self.random.once_in(4) {
-            // The person signs out again, on another node.
+            // The user logs out again, at a random node.
             let node = self.random_node(world);
             let at = world.now + self.random.below(2_000 * MS);
             self.schedule(at, ClientAction::Logout { session, node });
         }
     }
 
-    /// Uses and sign-outs of one session at the same moment on different nodes.
+    /// Schedules uses and a logout of one session at the same time on random nodes.
     pub(super) fn race_use_and_logout(&mut self, world: &World, session: usize) {
         for _ in 0..self.random.between(1, 3) {
             let (node, at) = (

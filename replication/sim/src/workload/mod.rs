@@ -1,8 +1,8 @@
-//! Simulated people: they sign in, get tickets, use them once or more, and sign out.
+//! Simulated users, who log in, get tickets, use them once or more, and log out.
 //!
-//! Most tickets are used once and soon. Some have competing claims, some requests are sent again with the
-//! same claim, and old tickets are tried on every node: decided ones, expired ones, and those of earlier
-//! incarnations. After a sign-out, everything that must not work any more is tried.
+//! Most tickets are used once and promptly. Some get competing claims, some requests are retried
+//! with the same claim, and old tickets are tried on every node: decided ones, expired ones, and
+//! those of earlier incarnations. After a logout, everything that must no longer work is tried.
 
 mod codes;
 mod follow_ups;
@@ -29,11 +29,11 @@ use crate::world::{MS, World};
 /// Eight hours.
 const LONG_LIFETIME_MS: u64 = 28_800_000;
 
-/// An answer with its question.
+/// A reply together with its request.
 pub struct ClientResponse {
-    /// The question.
+    /// The request.
     pub request: OpenRequest,
-    /// The answer.
+    /// The engine's reply.
     pub reply: Reply,
     /// The index in the ledger, if something was created.
     pub index: Option<usize>,
@@ -73,16 +73,16 @@ pub struct Workload {
     mean_interval: u64,
     /// Whether most tickets have competing claims.
     contention: bool,
-    /// Whether people use one-time codes.
+    /// Whether users present one-time codes.
     codes: bool,
-    /// Whether applications refresh tokens.
+    /// Whether clients refresh tokens.
     refreshes: bool,
     next: u64,
     scheduled: BinaryHeap<Reverse<(u64, u64, ClientAction)>>,
     serial: u64,
     /// Number of attempts to use a one-time code.
     attempts: u64,
-    /// What people were promised.
+    /// The record of requests and acknowledgments.
     pub ledger: Ledger,
 }
 
@@ -109,7 +109,7 @@ impl Workload {
         self.next.min(action.unwrap_or(u64::MAX))
     }
 
-    /// Nobody starts anything new.
+    /// Stops sending requests.
     pub fn stop(&mut self) {
         self.next = u64::MAX;
         self.scheduled.clear();
@@ -159,7 +159,7 @@ impl Workload {
         }
     }
 
-    /// A node to ask: mostly a ready one, as a proxy would choose, sometimes any.
+    /// Usually picks a ready node, as a reverse proxy would, and sometimes any running node.
     fn pick_node(&mut self, world: &World) -> Option<usize> {
         let all: Vec<usize> = world.running().map(|(i, _)| i).collect();
         let ready: Vec<usize> = all.iter().copied().filter(|i| world.is_ready(*i)).collect();
@@ -199,7 +199,8 @@ impl Workload {
         }
     }
 
-    /// Mostly one of the newest, sometimes an old one, because old ones find other defects.
+    /// Usually picks one of the newest indexes, and sometimes an old one, which finds other
+    /// defects.
     fn pick_recent(&mut self, len: usize) -> Option<usize> {
         let last = len.checked_sub(1)?;
         let offset = if self.random.once_in(6) { len } else { 6 };
@@ -299,8 +300,8 @@ impl Workload {
         );
     }
 
-    /// Does what a request handler does: looks at the session, asks the others before refusing it, then
-    /// issues a ticket.
+    /// Acts like a request handler: checks the session, queries the peers before refusing it, and
+    /// then issues a ticket.
     fn use_session(&mut self, world: &mut World, node: usize, index: SessionIndex) {
         let (Some(session), Some(process)) =
             (self.ledger.sessions.get(index), world.nodes[node].as_ref())

@@ -1,5 +1,5 @@
-//! Applications that refresh their tokens. They ask again when no answer comes, some have two windows that do not know of each
-//! other, and somebody has copied an old token.
+//! The workload for refresh tokens. Clients retry when no response arrives, some have two
+//! independent windows, and attackers replay old tokens.
 
 use castor_engine::Command;
 
@@ -14,7 +14,7 @@ const FIRST_TOKEN: u64 = 1;
 const ACTIVE_GRANTS: usize = 8;
 
 impl Workload {
-    /// An application gets a grant in a session that is not itself a grant.
+    /// Creates a grant in the latest session at or before `start`, or logs in if there is none.
     pub(super) fn begin_grant(
         &mut self,
         world: &mut World,
@@ -29,7 +29,7 @@ impl Workload {
         }
     }
 
-    /// The application that got a grant will use it.
+    /// Schedules the first refresh of a new grant.
     pub(super) fn after_grant(&mut self, world: &World, index: SessionIndex) {
         let is_grant = |index: SessionIndex| self.ledger.sessions[index].parent.is_some();
         if self.refreshes && is_grant(index) {
@@ -56,7 +56,7 @@ impl Workload {
         );
     }
 
-    /// Shows a token, as a request handler does that has found the grant.
+    /// Presents a token if the node has the grant, as a request handler does.
     pub(super) fn refresh(
         &mut self,
         world: &mut World,
@@ -90,13 +90,13 @@ impl Workload {
                 ClientOp::Refresh(grant, presented, alive),
             );
         }
-        // Without an answer the application shows it again, as long as it may.
+        // Until a response arrives, the client retries for the length of the grace period.
         if is_newest && in_grace {
             self.schedule_refresh(world, grant, presented, 1_500);
         }
     }
 
-    /// The application has a new token, or the same.
+    /// Records the token that a refresh returned, and schedules its use.
     pub(super) fn record_refresh(
         &mut self,
         world: &World,

@@ -1,4 +1,4 @@
-//! Records the answers in the ledger, and decides what people do next.
+//! Records responses in the ledger, and schedules the follow-up requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,11 +11,10 @@ use super::{ClientAction, ClientResponse, Workload};
 use crate::ledger::{ClientOp, LookupReason, OpenRequest, SessionRecord, TicketRecord, UseRecord};
 use crate::world::{MS, ProcessId, SimNode, World, is_valid};
 
-/// How many uses of a session are remembered.
 const MAX_RECORDED_USES: usize = 8;
 
-/// A session that lives at least this long, milliseconds, outlives every run. The nodes' states are compared
-/// by these.
+/// A session with a longer lifetime than this outlives every run. Only such sessions are compared
+/// between nodes.
 const LONG_LIVED_MS: u64 = 7_000_000;
 
 /// The peers that a node believes alive. A stopped process handles a request when it continues, and may believe by then that all
@@ -30,7 +29,7 @@ pub(crate) fn believed_alive(world: &World, i: usize) -> Vec<Member> {
 }
 
 impl Workload {
-    /// Takes the new answers, and schedules what follows from them.
+    /// Collects the new responses, and schedules their follow-up requests.
     pub fn collect_responses(&mut self, world: &mut World) -> Vec<ClientResponse> {
         let mut responses = Vec::new();
         for (command_id, reply) in std::mem::take(&mut world.replies) {
@@ -191,7 +190,7 @@ impl Workload {
         }
     }
 
-    /// The other nodes have answered. Now the session is used or refused.
+    /// Uses or refuses the session once the peers have responded.
     fn after_lookup(
         &mut self,
         world: &mut World,

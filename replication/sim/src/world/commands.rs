@@ -1,4 +1,4 @@
-//! Asking the nodes of a world: what tests do with it.
+//! Helpers with which tests send commands to simulated nodes.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -20,8 +20,7 @@ use castor_proto::ticket::{
 use super::{SimEvent, WALL_START, World};
 
 impl World {
-    /// Sends a command to a node. The answer will have the returned number. A stopped process gets the
-    /// command when it continues.
+    /// Sends a command to a node and returns its id. A paused process receives it when it resumes.
     pub fn command(&mut self, i: usize, command: Command) -> u64 {
         self.next_command += 1;
         let command_id = self.next_command;
@@ -41,13 +40,13 @@ impl World {
         command_id
     }
 
-    /// Waits for an answer.
+    /// Runs the world until the reply to a command arrives.
     pub fn wait_for_reply(&mut self, command_id: u64) -> Reply {
         self.run_until("an answer", |w| w.replies.contains_key(&command_id));
         self.replies.remove(&command_id).unwrap()
     }
 
-    /// The command for a sign-in.
+    /// Builds the command that creates a session.
     pub fn new_session(user: &str, lifetime_ms: u64, idle_ms: u64) -> Command {
         let principal = Principal {
             id: user.to_owned(),
@@ -89,7 +88,7 @@ impl World {
         }))
     }
 
-    /// The same sign-in with a first ticket for an application.
+    /// Extends a session command to also issue a first ticket for `service`.
     pub fn with_ticket(session: Command, service: &str) -> Command {
         match (session, Self::new_ticket(TicketKey([0; 16]), service)) {
             (Command::Create(session), Command::Issue(ticket)) => {
@@ -149,7 +148,7 @@ impl World {
         }
     }
 
-    /// The present step of one-time codes at a node.
+    /// Returns the current TOTP step at a node.
     pub fn code_step(&self, i: usize) -> u64 {
         let store = &self.node(i).store;
         store.to_wall_time(store.ticket_time(self.mono(i))) / self.step_ms
@@ -166,12 +165,12 @@ impl World {
         self.start_token(i, OneTimeToken::Code(code), claim)
     }
 
-    /// Starts to use a code or another value that nobody has issued, without waiting for the answer.
+    /// Starts a claim on a one-time token without waiting for the reply.
     pub fn start_token(&mut self, i: usize, token: OneTimeToken, claim: u8) -> u64 {
         self.start_token_with(i, token, AcceptorSet::Voters, claim)
     }
 
-    /// The same with these deciders.
+    /// Like `start_token`, with explicit acceptors.
     pub fn start_token_with(
         &mut self,
         i: usize,
@@ -187,7 +186,8 @@ impl World {
         self.command(i, command)
     }
 
-    /// Shows a refresh token and waits for the number of the next one; `None` if that ends the grant, or it has ended.
+    /// Presents a refresh token and returns the number of its successor, or `None` if the grant has
+    /// ended or is destroyed by this.
     pub fn refresh(&mut self, i: usize, grant: TicketKey, presented: u64) -> Option<u64> {
         let command_id = self.command(
             i,

@@ -7,7 +7,7 @@ use castor_proto::ids::{Incarnation, Member};
 
 use super::{DIGEST_KEY, LinkChange, MS, SimEvent, SimNode, World};
 
-/// A link is given up after at least this long without a message.
+/// The minimum silence after which a link goes down.
 const LINK_TIMEOUT: u64 = 1_000 * MS;
 
 impl World {
@@ -20,8 +20,8 @@ impl World {
         self.start_as(i, incarnation);
     }
 
-    /// Starts a node with a given incarnation. If it was used before, this is a process whose memory went
-    /// back, like that of a machine that was restored from a snapshot.
+    /// Starts a node with a given incarnation. Reusing one simulates a rollback, as when a machine
+    /// is restored from a snapshot.
     pub fn start_as(&mut self, i: usize, incarnation: Incarnation) {
         self.start_with(i, incarnation, Arc::new(TicketStore::new(DIGEST_KEY)));
     }
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// Gossip tells a node at once who is alive.
+    /// Delivers the current member list to a node immediately.
     pub fn gossip_now(&mut self, at: usize) {
         self.gossip(at, false);
     }
@@ -165,8 +165,8 @@ impl World {
         self.disturb_node(i, self.now + micros + 1_000 * MS);
     }
 
-    /// Stops a machine without its noticing, as its host can do. Its clocks stand still, too, and the wall
-    /// clock stays behind until somebody sets it.
+    /// Freezes a machine together with its clocks, as a hypervisor can. Its wall clock stays behind
+    /// afterwards.
     pub fn freeze_machine(&mut self, i: usize, micros: u64) {
         self.pause(i, micros);
         self.frozen_micros[i] += micros;
@@ -179,7 +179,7 @@ impl World {
         ends.max().unwrap_or(0)
     }
 
-    /// A link goes down for one of its ends and comes up again at once.
+    /// Takes a link down at one end, runs the world for `micros`, and brings the link up again.
     pub fn flap_link(&mut self, at: usize, to: usize, micros: u64) {
         let member = self.node(to).member.clone();
         self.input(at, Input::LinkDown(member.clone()));
@@ -187,7 +187,7 @@ impl World {
         self.input(at, Input::LinkUp(member));
     }
 
-    /// The same, but while time goes on.
+    /// Like `flap_link`, but only schedules the events.
     pub fn schedule_link_flap(&mut self, at: usize, to: usize, micros: u64) {
         if let Some(node) = &self.nodes[to] {
             let process = node.process;
@@ -251,7 +251,7 @@ impl World {
         self.schedule_gossip(500 * MS);
     }
 
-    // ---- since when it is quiet ---------------------------------------------------------------
+    // ---- disturbance tracking ----
 
     fn disturb(&mut self, a: usize, b: usize, until: u64) {
         for (a, b) in [(a, b), (b, a)] {
@@ -278,7 +278,8 @@ impl World {
         }
     }
 
-    /// How long no link of a node has been cut or mended, and no node has started or stopped.
+    /// Returns the time since one of a node's links was cut or restored, or any node started or
+    /// stopped.
     pub fn unchanged_for(&self, i: usize) -> u64 {
         let last = self.disturbed[i].iter().max();
         self.now.saturating_sub(last.copied().unwrap_or(0))

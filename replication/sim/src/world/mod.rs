@@ -41,7 +41,7 @@ pub const START_TIME: u64 = 3_600_000_000;
 /// Wall clock at time zero.
 const WALL_START: u64 = 1_800_000_000_000;
 
-/// One process start: no two have the same number.
+/// A unique number for each process start.
 pub type ProcessId = u64;
 
 /// An event in the queue.
@@ -66,12 +66,12 @@ enum SimEvent {
     },
     Gossip {
         node: usize,
-        /// Whether it believes that all others are dead.
+        /// Whether gossip reports all other nodes as dead.
         alone: bool,
     },
-    /// Gossip brings news about the time of the others and the upgrade.
+    /// Gossip delivers the peers' clock and upgrade states.
     Clocks { node: usize },
-    /// Gossip brings the notices of the others.
+    /// Gossip delivers the peers' notices.
     Notices { node: usize },
     /// A node asks for the vote reports that it wants.
     VoteReports { node: usize, process: ProcessId },
@@ -94,7 +94,7 @@ enum SimEvent {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LinkChange {
     Up,
-    /// It goes down if the way is still closed then.
+    /// The link goes down if the path is still cut.
     Down,
     /// It goes down in any case, if the other end is still this process.
     Break(ProcessId),
@@ -129,26 +129,26 @@ impl Ord for ScheduledEvent {
 /// A delivered message, for invariants that follow the messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObservedMessage {
-    /// `peer` has told `origin` that it has everything up to here.
+    /// `peer` has acknowledged the stream of `origin` up to `upto`.
     Acknowledged {
         origin: ProcessId,
         peer: ProcessId,
         upto: u64,
     },
-    /// `peer` has subscribed to the stream of `origin`, and said what it has.
+    /// `peer` has subscribed to the stream of `origin` from position `have`.
     Subscribed {
         origin: ProcessId,
         peer: ProcessId,
         have: u64,
     },
-    /// `origin` has answered a subscription of `peer`, and its stream starts here. Without a place, it has
-    /// skipped changes that it no longer has.
+    /// `origin` has confirmed a subscription of `peer`, starting at `next`. With `None`, it has
+    /// announced a gap.
     Started {
         origin: ProcessId,
         peer: ProcessId,
         next: Option<u64>,
     },
-    /// `peer` has answered a question in a comparison by `origin`.
+    /// `peer` has responded to a request in a comparison by `origin`.
     Compared { origin: ProcessId, peer: ProcessId },
 }
 
@@ -162,7 +162,7 @@ pub struct World {
     pub now: u64,
     /// How the network behaves.
     pub network: NetworkProfile,
-    /// Ways that are worse than the rest.
+    /// Paths with their own, worse profile.
     pub degraded_paths: BTreeMap<(usize, usize), NetworkProfile>,
     /// How messages with votes on service and proxy tickets travel, if different.
     pub vote_network: Option<NetworkProfile>,
@@ -172,7 +172,7 @@ pub struct World {
     pub stream_network: Option<NetworkProfile>,
     /// The clock of each host minus true time, milliseconds.
     pub skew_ms: Vec<i64>,
-    /// How long each machine has stood still without noticing, microseconds.
+    /// How long each machine was frozen without its clocks advancing.
     pub frozen_micros: Vec<u64>,
     /// How much faster each node's clock runs, millionths.
     pub drift_ppm: Vec<i64>,
@@ -196,21 +196,21 @@ pub struct World {
     pub recovers_votes: bool,
     /// How long a refresh token that was replaced still gets its successor, milliseconds.
     pub refresh_grace_ms: u64,
-    /// A node that is linked but that gossip has not met.
+    /// A node that is linked but unknown to gossip.
     pub hidden_from_gossip: Option<usize>,
     /// Answers that have not been read yet.
     pub replies: BTreeMap<u64, Reply>,
-    /// Numbers of subscriptions in order, while `watched`.
+    /// The nonces of all subscriptions in order, while `recording`.
     pub subscriptions: Vec<u64>,
     /// How many messages have been delivered.
     pub delivered: u64,
-    /// Delivered messages, while `watched`.
+    /// Delivered messages, while `recording`.
     pub observed: Vec<ObservedMessage>,
-    /// The changes that each process has sent in its stream, by their number, while `watched`.
+    /// The deltas that each process has sent, by sequence number, while `recording`.
     pub streams: BTreeMap<ProcessId, BTreeMap<u64, Entry>>,
     /// The counters of every process so far.
     pub stats: Vec<Arc<Stats>>,
-    /// Whether `seen`, `streams` and `subscriptions` are filled.
+    /// Whether `observed`, `streams` and `subscriptions` are recorded.
     pub recording: bool,
     /// What to record about the run.
     pub trace: SimTrace,
@@ -314,7 +314,7 @@ impl World {
         NodeName::parse(&format!("node-{i}")).unwrap()
     }
 
-    /// Puts the first `near` nodes into one zone and the others into another.
+    /// Puts the first `first_size` nodes into one zone and the rest into another.
     pub fn two_sites(&mut self, first_size: usize) {
         for (i, zone) in self.zones.iter_mut().enumerate() {
             let name = if i < first_size { "near" } else { "far" };
@@ -362,11 +362,11 @@ impl World {
             .now
             .saturating_add_signed(elapsed * self.drift_ppm[i] / 1_000_000)
             .saturating_sub(self.frozen_micros[i]);
-        // Its clock does not move while the machine stands still.
+        // The clock does not advance while the machine is frozen.
         mono.max(self.nodes[i].as_ref().map_or(0, |node| node.last_input_at))
     }
 
-    /// The first time of the world at which a node's clock shows this.
+    /// Returns the earliest simulated time at which a node's monotonic clock reaches `mono`.
     fn time_at_mono(&self, i: usize, mono: u64) -> u64 {
         let remaining = mono.saturating_sub(self.mono(i));
         let ppm = self.drift_ppm[i];
@@ -377,7 +377,7 @@ impl World {
 
     // ---- running ------------------------------------------------------------------------------
 
-    /// Gives a node one input, and does what the engine asks for.
+    /// Passes one input to a node, and processes the engine's outputs.
     pub fn input(&mut self, i: usize, input: Input) {
         let clock = self.clock(i);
         let Some(node) = self.nodes[i].as_mut() else {

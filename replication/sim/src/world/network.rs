@@ -14,24 +14,23 @@ use super::{LinkChange, MS, ObservedMessage, ProcessId, SimEvent, World};
 /// Gossip declares a process dead after this time without a message.
 const GOSSIP_TIMEOUT: u64 = 1_500 * MS;
 
-/// How messages travel.
+/// The delay, loss and duplication of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NetworkProfile {
-    /// Least and greatest delay, microseconds.
+    /// The minimum and maximum delay, in microseconds.
     pub delay: (u64, u64),
     /// How many of 1,000 messages are lost.
     pub loss: u64,
     /// How many of 1,000 messages are delivered twice.
     pub duplicated: u64,
-    /// How many of 1,000 messages come even later, when the attempt of a rival is over.
+    /// How many of 1,000 messages get an extra delay, long enough for a competing ballot to finish.
     pub late: u64,
 }
 
-/// The longest additional delay of such a message.
 const MAX_EXTRA_DELAY: u64 = 400 * MS;
 
-/// How many of 1,000 messages about a decision are lost while votes are disturbed, so that nothing stops a
-/// rival.
+/// The loss rate of decisions during a vote storm. It is high so that competing claims keep
+/// running.
 const DECISION_LOSS_PER_MILLE: u64 = 800;
 
 /// A quiet local network.
@@ -50,14 +49,13 @@ pub const LOSSY_NETWORK: NetworkProfile = NetworkProfile {
     late: 0,
 };
 
-/// Questions, votes and decisions about single-use tickets.
 fn is_consensus_message(message: &PeerMessage) -> bool {
     use PeerMessage::{Answer, Ask, Decided};
     matches!(message, Ask { .. } | Answer { .. } | Decided { .. })
 }
 
-/// Loses mostly the messages that would end a race. So attempts start easily, and each wins a part of the
-/// view.
+/// Concentrates the loss on the messages that would end a race, so that ballots start easily and
+/// each wins part of the view.
 fn vote_loss(message: &PeerMessage, loss: u64) -> u64 {
     match message {
         PeerMessage::Decided { .. } => loss.max(DECISION_LOSS_PER_MILLE),
@@ -75,7 +73,6 @@ impl World {
         !self.cut.contains(&(a, b))
     }
 
-    /// The wire version that two nodes agree on.
     fn negotiated_wire(&self, a: usize, b: usize) -> WireVersion {
         let nodes = [a, b].map(|i| self.nodes[i].as_ref());
         let newest = nodes.iter().flatten().map(|node| node.wire);
@@ -201,8 +198,8 @@ impl World {
         }
     }
 
-    /// A node that answers a subscription counts from there, even if the answer does not arrive or the peer
-    /// no longer runs. An answer without a question reports a gap.
+    /// A node measures lag from the start that it confirmed, even if the confirmation is lost or
+    /// the peer is gone. An unsolicited `StreamStart` announces a gap.
     fn observe_stream_start(&mut self, from: usize, to: &Member, message: &PeerMessage) {
         let origin = self.nodes[from].as_ref().map(|node| node.process);
         if let (true, PeerMessage::StreamStart { nonce, next, .. }) = (self.recording, message)
@@ -258,7 +255,7 @@ impl World {
         if let (LinkChange::Up, Some(until)) =
             (change, paused_until.filter(|until| *until > self.now))
         {
-            // No node answers its hello yet.
+            // A paused process cannot respond to the hello yet.
             let delay = until - self.now + self.random_below(100 * MS);
             return self.schedule_link_change(index, to, change, delay);
         }
@@ -306,7 +303,7 @@ impl World {
             .count()
     }
 
-    /// Tells a node how many seeds have not answered since it started.
+    /// Reports to a node how many seeds have not responded since it started.
     pub(super) fn report_seeds(&mut self, index: usize) {
         let nodes = self.nodes.len() - 1;
         let silent = nodes - self.count_reached(index);
@@ -334,7 +331,8 @@ impl World {
         }
     }
 
-    /// What gossip tells a node about the others. A node is alive if its messages arrive by any way.
+    /// Delivers the member list to a node. A peer is alive if its messages can arrive over any
+    /// path.
     pub(super) fn gossip(&mut self, index: usize, alone: bool) {
         if alone {
             return self.deliver_members(index, Vec::new());
@@ -372,8 +370,8 @@ impl World {
         self.gossip_notices(index);
     }
 
-    /// What gossip tells a node when others have news about their time or the upgrade. The list of nodes
-    /// stays the same.
+    /// Delivers the peers' current clock and upgrade states to a node, without changing its member
+    /// list.
     pub(super) fn gossip_clocks(&mut self, index: usize) {
         let last = self.nodes[index].as_ref().map(|node| node.members.clone());
         let mut members = last.unwrap_or_default();

@@ -29,24 +29,23 @@ pub struct SimNode {
     pub process: ProcessId,
     /// When it started.
     pub started: u64,
-    /// For each change of its own stream, the highest sequence after it, and when it was made, by its own
-    /// clock.
+    /// Each head that its stream has had, with the monotonic time at which it was reached.
     pub head_history: Vec<(u64, u64)>,
     /// Time of its latest input, by its own clock.
     pub last_input_at: u64,
-    /// The number of its latest question for digests to each peer.
+    /// The id of its latest digest request to each peer.
     pub last_digest_rpc: BTreeMap<Member, u64>,
     /// The number of its running round of voter reconfiguration, and the replies so far.
     pub(super) voter_round: Option<(u64, castor_engine::VoterReplies)>,
     /// The newest wire version that it speaks.
     pub wire: WireVersion,
-    /// What it tells the others about its time.
+    /// Its published clock state.
     pub(super) clock: Option<HostClock>,
     /// Its latest notice.
     pub(super) notice: Option<NodeNotice>,
-    /// The notices that gossip has last brought it.
+    /// The notices that gossip last delivered to it.
     pub(super) notices: Vec<(NodeName, NodeNotice)>,
-    /// The members that gossip has last told it.
+    /// The member list that gossip last delivered to it.
     pub(super) members: Vec<GossipMember>,
     pub(super) outbox: Vec<(Member, PeerMessage)>,
     pub(super) replies: Vec<(u64, Reply)>,

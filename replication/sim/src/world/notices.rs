@@ -1,26 +1,27 @@
-//! What the driver carries beside messages: notices by gossip, and the vote reports that a restarted voter asks for.
+//! Simulates the driver's side channels: gossiped notices, and the vote reports that a restarted
+//! voter fetches.
 //!
-//! Nothing here draws random numbers, so it leaves the rest of a seed's run as it is.
+//! Nothing here draws random numbers, so it does not affect the rest of a seed's run.
 
 use castor_engine::{Command, Input, Reply};
 
 use super::{MS, SimEvent, World};
 
-/// Time until a notice has spread, and between two questions for vote reports.
+/// The time for a notice to spread, and the interval between requests for vote reports.
 const DELAY: u64 = 300 * MS;
 
-/// The number of commands whose answers no client reads.
+/// The id of commands whose replies no client reads.
 pub(super) const INTERNAL_COMMAND_ID: u64 = u64::MAX;
 
 impl World {
-    /// A node has a new notice.
+    /// Schedules the delivery of notices to all nodes.
     pub(super) fn spread_notice(&mut self) {
         for index in 0..self.nodes.len() {
             self.schedule(self.now + DELAY, SimEvent::Notices { node: index });
         }
     }
 
-    /// Gives a node the notices of those that it believes alive and can hear.
+    /// Delivers to a node the notices of the peers that it considers alive.
     pub(super) fn gossip_notices(&mut self, index: usize) {
         let Some(node) = &self.nodes[index] else {
             return;

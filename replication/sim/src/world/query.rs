@@ -1,4 +1,4 @@
-//! Looks at the nodes of a world from outside, as no node can.
+//! Inspects the global state of a world, which no single node can see.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ impl World {
         numbered.filter_map(|(i, node)| Some((i, node.as_ref()?)))
     }
 
-    /// Node and process of all nodes for which `holds` returns true.
+    /// Returns the index and process id of each running node that matches `predicate`.
     pub fn processes_where(&self, predicate: impl Fn(&SimNode) -> bool) -> Vec<(usize, ProcessId)> {
         self.running()
             .filter(|(_, node)| predicate(node))
@@ -38,12 +38,12 @@ impl World {
         self.running().any(|(_, node)| node.process == process)
     }
 
-    /// The number of the process start of a member.
+    /// Returns the process id of a member.
     pub fn process_of(&self, member: &Member) -> Option<ProcessId> {
         self.process_ids.get(member).copied()
     }
 
-    /// Whether a node says that it is ready.
+    /// Returns whether a node is in the ready phase.
     pub fn is_ready(&self, i: usize) -> bool {
         self.nodes[i]
             .as_ref()
@@ -62,7 +62,7 @@ impl World {
         self.agree_on(|_| true)
     }
 
-    /// Whether all running nodes have the same state of the entries that `counts` accepts.
+    /// Returns whether all running nodes have the same state for the entries that match `filter`.
     pub fn agree_on(&self, filter: impl Fn(&Entry) -> bool) -> bool {
         let state = |node: &SimNode| {
             let mut all = Vec::new();

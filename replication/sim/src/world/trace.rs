@@ -1,4 +1,4 @@
-//! What a run records: lines with milliseconds for people, and a hash for comparing two runs.
+//! The trace of a run: timestamped lines for reading, and a hash for comparing two runs.
 
 use castor_proto::message::PeerMessage;
 
@@ -56,7 +56,8 @@ pub(super) fn describe(message: &PeerMessage) -> String {
     }
 }
 
-/// Records events while a world runs. Does nothing and costs nothing unless it is asked for.
+/// Records events while a world runs. Printing and hashing are off by default, and then cost
+/// nothing.
 #[derive(Default)]
 pub struct SimTrace {
     /// Whether to print each event to standard output.

@@ -13,7 +13,7 @@ const POLL_INTERVAL: u64 = 400 * MS;
 /// An event of a round.
 pub(super) enum VoterRoundEvent {
     Poll,
-    /// A request arrives from this process, in its round with this number.
+    /// A request arrives, with the sender's node index, process id and round id.
     Request((usize, ProcessId, u64), Box<VoterRequest>),
     RoundEnds(u64),
 }

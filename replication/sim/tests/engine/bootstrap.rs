@@ -1,4 +1,4 @@
-//! Filling, the start of an empty cluster, and draining (rules 20 and 21).
+//! Tests bootstrap, cold start and draining (rules 20 and 21).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -41,7 +41,7 @@ fn restarted_node_has_all_sessions_when_ready() {
         world.crash(1);
         world.run_for(2_500 * MS);
         world.start(1);
-        // Changes continue while the node fills itself.
+        // Writes continue during the bootstrap.
         while !world.is_ready(1) {
             sessions.push(world.log_in(0));
             sessions.push(world.log_in(2));
@@ -75,7 +75,7 @@ fn crashed_donor_is_replaced() {
     }
 }
 
-/// The link to a killed process lasts for seconds, as does that to a frozen one here.
+/// The link to a killed process stays up for seconds. A frozen node simulates this.
 #[test]
 fn final_comparison_does_not_wait_for_a_frozen_donor() {
     for seed in 0..20 {
@@ -234,7 +234,7 @@ fn brief_link_loss_does_not_cause_a_cold_start() {
     }
 }
 
-/// Filling continues where it stopped when its only donor is silent for a moment, or its link is made again.
+/// The donor is briefly silent, or its link is reestablished.
 #[test]
 fn bootstrap_resumes_when_the_only_donor_returns() {
     for (seed, link_breaks) in (0..20).flat_map(|seed| [(seed, false), (seed, true)]) {
@@ -293,13 +293,14 @@ fn restore_link(world: &mut World, a: usize, b: usize) {
     world.input(b, Input::LinkUp(member_a));
 }
 
-/// The others continue. The next event is the first one for the node after its stop.
+/// Runs the other nodes until the pause ends, so that the next input is the paused node's first.
 fn advance_to_resume(world: &mut World, micros: u64) {
     world.run_for(micros - MS);
     world.now += MS;
 }
 
-/// The news that waited for the stopped node: all others are gone.
+/// Delivers the events that queued up during a pause: all links are down and gossip lists no
+/// member.
 fn report_all_peers_down(world: &mut World, node: usize) {
     for other in (0..3).filter(|i| *i != node) {
         let member = world.node(other).member.clone();
@@ -308,8 +309,8 @@ fn report_all_peers_down(world: &mut World, node: usize) {
     world.input(node, Input::Gossip(Vec::new()));
 }
 
-/// While a process is stopped, its links time out and gossip declares all others dead. When it continues it
-/// is alone for a moment, and must not believe that this is the cluster.
+/// During a pause, links time out and gossip declares all peers dead. The resumed node must not
+/// conclude that it is the whole cluster.
 #[test]
 fn resumed_node_waits_for_peers_that_appear_dead() {
     for seed in 0..20 {
@@ -325,7 +326,7 @@ fn resumed_node_waits_for_peers_that_appear_dead() {
         let missed = world.log_in(0);
         let rest = thaw - world.now;
         advance_to_resume(&mut world, rest);
-        // The first event is a request. With it the node notices that it was stopped.
+        // The first input is a request, from which the node detects the pause.
         let number = world.command(2, World::new_ticket(session, "https://a.example/"));
         assert!(
             matches!(
@@ -459,8 +460,8 @@ fn unresponsive_linked_peer_is_abandoned_after_the_wait() {
     assert!((4_900 * MS..12_000 * MS).contains(&waited), "{waited}");
 }
 
-/// A node is cut off while it fills itself. After the waiting time it serves alone, because the others may be
-/// gone for ever. It has a part of the tickets then, but no session whose end every node knew before.
+/// A node that is partitioned during bootstrap eventually serves alone with partial data. It must
+/// not have a live session whose logout all nodes had acknowledged.
 #[test]
 fn partial_bootstrap_does_not_revive_ended_sessions() {
     for seed in 0..40 {
@@ -471,7 +472,8 @@ fn partial_bootstrap_does_not_revive_ended_sessions() {
         }
         world.crash(1);
         world.run_for(2_500 * MS);
-        // Node 1 meets only node 0, which has made the sessions but not ended them, and then loses it, too.
+        // Node 1 reaches only node 0, which created sessions but did not handle their logouts, and
+        // then loses it too.
         world.cut(1, 2);
         world.start(1);
         let live_count = |w: &World| {
@@ -483,7 +485,8 @@ fn partial_bootstrap_does_not_revive_ended_sessions() {
                 .filter(|session| live_count(session))
                 .count()
         };
-        // At the worst moment, or at any other.
+        // Cut the link as soon as a session looks live, or else at a time that varies with the
+        // seed.
         let cut_at = world.now + 100 * MS + seed * 50 * MS;
         while live_count(&world) == 0 && world.now < cut_at {
             assert!(world.step());
@@ -495,7 +498,6 @@ fn partial_bootstrap_does_not_revive_ended_sessions() {
     }
 }
 
-/// The waiting time starts with the loss of the last donor, not with the start of the process.
 #[test]
 fn bootstrap_wait_starts_when_the_last_donor_is_lost() {
     let mut world = World::with_config(3, 1, |config| {
@@ -522,7 +524,6 @@ fn bootstrap_wait_starts_when_the_last_donor_is_lost() {
     assert!((700 * MS..2_500 * MS).contains(&waited), "{waited}");
 }
 
-/// A sign-in that starts while a node subscribes does not wait for that node in vain.
 #[test]
 fn login_does_not_stall_on_a_subscribing_node() {
     for seed in 0..40 {
@@ -543,9 +544,8 @@ fn login_does_not_stall_on_a_subscribing_node() {
     }
 }
 
-/// Two nodes cannot reach each other, and only one of them knows of a logout. A node that fills itself from
-/// both must have the logout when it is ready, even if the node that knows it comes second and its heartbeats
-/// come much later.
+/// Only one of two partitioned nodes has a logout. A node that bootstraps from both must have it
+/// when ready, even if that peer connects second and its heartbeats are slow.
 #[test]
 fn bootstrap_merges_both_sides_of_a_cut_link() {
     for seed in 0..60 {
@@ -556,7 +556,7 @@ fn bootstrap_merges_both_sides_of_a_cut_link() {
         world.run_for(2_500 * MS);
         world.log_out(1, session);
         assert!(!world.node(2).store.is_destroyed(&session));
-        // In every second world heartbeats and their answers are slow, too, but filling is not.
+        // For odd seeds, heartbeats are slow but the bootstrap transfer is not.
         if seed % 2 == 1 {
             (world.stream_network, world.bulk_network) =
                 (Some(RELIABLE_NETWORK), Some(RELIABLE_NETWORK));
@@ -568,7 +568,7 @@ fn bootstrap_merges_both_sides_of_a_cut_link() {
     }
 }
 
-/// A lost vote makes a peer look as if it did not answer. It may be the only one that has some session.
+/// A lost vote makes a peer look unresponsive, but it may hold the only copy of a session.
 #[test]
 fn bootstrap_compares_with_a_peer_whose_vote_was_lost() {
     for seed in 0..60 {
@@ -598,7 +598,6 @@ fn bootstrap_compares_with_a_peer_whose_vote_was_lost() {
     }
 }
 
-/// A node that is linked but does not answer does not delay others for long.
 #[test]
 fn silent_peer_delays_bootstrap_only_briefly() {
     let mut world = World::new(3, 1);
@@ -620,8 +619,7 @@ fn silent_peer_delays_bootstrap_only_briefly() {
     assert!((700 * MS..2_100 * MS).contains(&waited), "{waited}");
 }
 
-/// A node cannot know that the others have missed nothing, either. It must ask them, and this takes no longer
-/// than the questions.
+/// Each node must query its peers to confirm that it missed nothing, but needs no further delay.
 #[test]
 fn fully_paused_cluster_resumes_within_100_ms() {
     for seed in 0..20 {
@@ -639,8 +637,8 @@ fn fully_paused_cluster_resumes_within_100_ms() {
     }
 }
 
-/// A node is ready only when the others can reach it, because they must ask it at once for the tickets that
-/// it issues.
+/// A node is ready only once its peers can reach it, because they must query it for the tickets
+/// that it issues.
 #[test]
 fn ticket_from_a_newly_ready_node_is_valid_everywhere() {
     for seed in 0..20 {
@@ -684,7 +682,7 @@ fn restore_keeps_live_sessions_and_tombstones() {
         (0..3).for_each(|i| world.start(i));
         world.run_for(20_000 * MS);
         assert!((0..3).all(|i| !world.is_ready(i)), "seed {seed}: they wait");
-        // The last one has lost its disk.
+        // Node 2 has lost its disk.
         for (i, entries) in snapshots.into_iter().take(2).enumerate() {
             world.command(
                 i,

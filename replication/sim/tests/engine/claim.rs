@@ -1,4 +1,4 @@
-//! A service or proxy ticket is used once (rules 4 to 9).
+//! Tests that a service or proxy ticket is accepted at most once (rules 4 to 9).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -177,7 +177,7 @@ fn nodes_outside_the_view_can_validate() {
     assert!(matches!(world.claim(0, &ticket.id, 2), ClaimOutcome::Lost));
 }
 
-/// A ticket, and a node that its view does not name.
+/// Returns a ticket and a node outside its view.
 fn issue_with_outsider(world: &mut World, session: TicketKey) -> (Arc<TicketBody>, usize) {
     let ticket = world.issue(0, session);
     let is_outside = |i: &usize| !ticket.view.iter().any(|m| m.node == World::name(*i));
@@ -185,20 +185,21 @@ fn issue_with_outsider(world: &mut World, session: TicketKey) -> (Arc<TicketBody
     (ticket, outsider)
 }
 
-/// Nodes are added for scale: each further one must not have to look at every ticket.
+/// For the cluster to scale, a claim must not involve every node.
 #[test]
 fn claim_outside_the_view_contacts_only_the_view() {
     let mut world = World::new(9, 3);
     let session = world.log_in(0);
     world.run_for(1_000 * MS);
-    // Heartbeats come in between now and then.
+    // Take the minimum, because heartbeats are sometimes counted too.
     let messages = (0..10).map(|claim| {
         let (ticket, outsider) = issue_with_outsider(&mut world, session);
         let before = world.delivered;
         assert!(is_valid(&world.claim(outsider, &ticket.id, claim)));
         world.delivered - before
     });
-    // One question for the ticket and three for votes, each with its answer. Asking everybody is 14 more.
+    // One query for the ticket and three vote requests, each with a response. Querying all nodes
+    // would add 14.
     assert_eq!(messages.min(), Some(8));
 }
 
@@ -259,8 +260,8 @@ fn old_ticket_is_refused_while_a_view_member_is_down() {
     }
 }
 
-/// A node without the body may know the decision. Only the view knows how old that is. A request that is sent
-/// again gets its answer again.
+/// A node may know the decision without the body, but only the view knows its age. A retry must
+/// still succeed.
 #[test]
 fn retry_succeeds_when_a_member_has_the_decision_but_no_body() {
     use castor_proto::ids::ClaimId;
@@ -294,7 +295,8 @@ fn retry_succeeds_when_a_member_has_the_decision_but_no_body() {
     assert!(covered > 5, "{covered}");
 }
 
-/// A ticket that has arrived without its session, on a node that then reaches only the nodes in `linked`.
+/// Delivers a ticket without its session to node 2, which can then reach only the nodes in
+/// `linked`.
 fn ticket_without_session(seed: u64, linked: &[usize]) -> Option<(World, Arc<TicketBody>)> {
     let mut world = World::new(4, seed);
     for uninformed in [2, 3] {

@@ -1,4 +1,4 @@
-//! The clocks of hosts are wrong, and are set while people are signed in (rule 10).
+//! Tests host clocks that are skewed or stepped while sessions are active (rule 10).
 
 use castor_engine::{Code, MS, TicketLiveness};
 use castor_proto::ticket::TicketKey;
@@ -8,7 +8,7 @@ const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600 * SECOND;
 const HOUR_MS: i64 = 3_600_000;
 
-/// How much the time that a node tells differs from the true one, milliseconds.
+/// Returns the difference between the node's date and the true time.
 fn date_error_ms(world: &World, i: usize) -> i64 {
     let node = world.node(i);
     let reported = node
@@ -27,7 +27,7 @@ fn all_ready(world: &World) -> bool {
     (0..world.size()).all(|i| world.is_ready(i))
 }
 
-/// The present code of a credential, which everybody's phone shows, can be used at each node.
+/// Asserts that each node accepts the TOTP code for the true time.
 fn assert_codes_work_everywhere(world: &mut World, label: &str) {
     for i in 0..world.size() {
         let step = world.true_time() / world.step_ms;
@@ -38,10 +38,10 @@ fn assert_codes_work_everywhere(world: &mut World, label: &str) {
     }
 }
 
-/// Longer than a voter that has started takes to vote on the present code.
+/// Longer than a new voter waits before it votes on the current code.
 const VOTING_DELAY: u64 = 70 * SECOND;
 
-/// Lets time pass until the middle of a step, so that all nodes are in the same one.
+/// Advances to the middle of a TOTP step, so that all nodes are in the same step.
 fn advance_to_mid_step(world: &mut World) {
     world.run_until("the middle of a step", |w| {
         (10_000..20_000).contains(&(w.true_time() % w.step_ms))
@@ -58,7 +58,7 @@ fn codes_work_when_one_host_starts_with_a_skewed_clock() {
         24 * HOUR_MS,
         300 * 24 * HOUR_MS,
     ] {
-        // The wrong one starts with the others, before them, or after them.
+        // The skewed node starts with, before or after the others.
         for (size, skewed, pause) in [(3, 0, 0), (3, 2, 0), (3, 0, 20), (3, 2, 20), (5, 1, 0)] {
             let label = format!("{size} nodes, {skewed} off by {skew_ms} ms, {pause} s");
             let mut world = World::empty(size, 3, |_| {});
@@ -73,7 +73,7 @@ fn codes_work_when_one_host_starts_with_a_skewed_clock() {
             advance_to_mid_step(&mut world);
             assert_codes_work_everywhere(&mut world, &label);
             assert!(!world.node(skewed).engine.status().clock_ok, "{label}");
-            // Its clock is set, and another node starts again.
+            // Correct its clock and restart another node.
             world.skew_ms[skewed] = 0;
             let other = (skewed + 1) % size;
             world.crash(other);
@@ -91,7 +91,7 @@ fn codes_work_when_one_host_starts_with_a_skewed_clock() {
     }
 }
 
-/// Nobody can say which of two is right. The one that serves already counts.
+/// With two nodes there is no majority, so the one that is already serving takes precedence.
 #[test]
 fn second_node_adopts_the_date_of_the_first() {
     for skew_ms in [-HOUR_MS, HOUR_MS] {
@@ -108,7 +108,7 @@ fn second_node_adopts_the_date_of_the_first() {
         assert_codes_work_everywhere(&mut world, &format!("off by {skew_ms} ms"));
         let warns = |i| !world.node(i).engine.status().clock_ok;
         assert!(warns(0) && warns(1), "neither knows which one is right");
-        // The voter starts again, with a wrong clock.
+        // Restart the voter with a skewed clock.
         world.crash(0);
         world.skew_ms = vec![skew_ms, 0];
         world.run_for(3 * SECOND);
@@ -135,7 +135,7 @@ fn is_live(world: &World, i: usize, session: &TicketKey) -> bool {
     ticket.is_some_and(|ticket| ticket.liveness(now) == TicketLiveness::Live)
 }
 
-/// A ticket of this session, issued by one node, can be used on another.
+/// Asserts that each node can issue a ticket that another node accepts.
 fn assert_session_works_everywhere(world: &mut World, session: TicketKey) {
     for i in 0..world.size() {
         assert!(is_live(world, i, &session), "on node {i}");
@@ -214,7 +214,7 @@ fn single_skewed_clock_affects_neither_tickets_nor_dates() {
         world.run_for(30 * SECOND);
         assert!(all_ready(&world) && all_dates_correct(&world));
         assert_session_works_everywhere(&mut world, session);
-        // The node starts again with that clock.
+        // Restart the node with the skewed clock.
         world.crash(1);
         world.run_for(3 * SECOND);
         world.start(1);
@@ -264,8 +264,8 @@ fn isolated_node_adopts_the_cluster_time_on_rejoining() {
     }
 }
 
-/// The host of two of three nodes stops them. Tickets that ended meanwhile must stay ended, also on the nodes
-/// that were stopped.
+/// The hypervisor suspends two of three nodes. Tickets that expire meanwhile must be expired on
+/// those nodes too.
 #[test]
 fn suspending_a_majority_does_not_extend_lifetimes() {
     let mut world = World::new(3, 9);
@@ -285,8 +285,8 @@ fn suspending_a_majority_does_not_extend_lifetimes() {
     assert_session_works_everywhere(&mut world, long);
 }
 
-/// A member has voted and has deleted the ticket after its end. For the others no time has passed, and they
-/// ask again.
+/// One member has voted and deleted the expired ticket. For the suspended members no time has
+/// passed, and they claim it again.
 #[test]
 fn used_ticket_stays_used_after_other_nodes_are_suspended() {
     for seed in 0..20 {

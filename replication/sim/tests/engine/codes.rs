@@ -1,19 +1,19 @@
-//! A one-time code is used once in the whole cluster (rule 23).
+//! Tests that a one-time code is accepted at most once in the cluster (rule 23).
 
 use castor_engine::{ClaimOutcome, Code, Command, EngineEvent};
 use castor_sim::world::{MS, World, is_valid};
 
-/// Longer than a node that has started takes to vote on the code before the present one.
+/// Longer than a new voter waits before it votes on the previous code.
 const VOTING_DELAY: u64 = 100_000 * MS;
 
-/// A cluster whose nodes vote on the present codes.
+/// Returns a cluster whose voters have passed their startup delay.
 fn voting_cluster(size: usize, seed: u64) -> World {
     let mut world = World::new(size, seed);
     world.run_for(VOTING_DELAY);
     world
 }
 
-/// The present code of a credential, as this node sees it.
+/// Returns a credential's current code, by this node's date.
 fn current_code(world: &World, node: usize, of: u128) -> Code {
     let step = world.code_step(node);
     Code { of, step }
@@ -73,7 +73,7 @@ fn older_code_is_refused_after_a_newer_one() {
     assert!(matches!(outcome, ClaimOutcome::Expired), "{outcome:?}");
 }
 
-/// One of three voters has voted for a later code, which nobody could decide.
+/// One of three voters has voted for a later code that was never decided.
 #[test]
 fn quorum_accepts_a_code_that_one_voter_considers_expired() {
     let mut world = voting_cluster(3, 1);
@@ -108,7 +108,7 @@ fn only_current_and_adjacent_steps_are_accepted() {
 fn restarted_voter_abstains_on_the_current_code() {
     let mut world = voting_cluster(3, 1);
     let code = current_code(&world, 0, 1);
-    // Nodes 0 and 1 decide, and nobody else hears of it.
+    // Nodes 0 and 1 decide without node 2 receiving the decision.
     world.cut(0, 2);
     world.cut(1, 2);
     assert!(is_valid(&world.use_code(0, code, 1)));

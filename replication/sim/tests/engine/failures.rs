@@ -1,5 +1,4 @@
-//! Failed sign-ins (rule 25): the counts of different nodes add up on every node, whatever the network does.
-//! They are limited, and they end.
+//! Tests the replicated counters of failed logins: convergence, size limit and expiry (rule 25).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -37,7 +36,6 @@ fn counters(world: &World, node: usize) -> Vec<FailureCounter> {
     world.node(node).store.failures().counters()
 }
 
-/// Whether all nodes have the same counters.
 fn counters_agree(world: &World) -> bool {
     let mut per_node = world.running().map(|(i, _)| counters(world, i));
     let first = per_node.next();
@@ -51,7 +49,7 @@ fn failures_at_different_nodes_add_up_at_every_node() {
         fail_login(&mut world, round % 3, 7);
     }
     fail_login(&mut world, 0, 8);
-    // Here a message takes at most a few milliseconds, and nothing waits for others.
+    // Messages take at most a few milliseconds here and are sent without delay.
     world.run_for(50 * MS);
     for node in 0..3 {
         assert_eq!(tally(&world, node, 7).failures, 6, "node {node}");
@@ -87,7 +85,7 @@ fn counters_converge_despite_message_loss() {
             }
             world.run_for(SECOND / 2);
         }
-        // Nodes 0 and 1 cannot reach each other. The third one tells both.
+        // Nodes 0 and 1 are partitioned, so node 2 relays their counters.
         world.network = RELIABLE_NETWORK;
         world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
         assert!(counters_agree(&world), "seed {seed}: behind a cut");
@@ -157,7 +155,7 @@ fn failures_expire() {
     assert!((0..3).all(|node| counters(&world, node).is_empty()));
 }
 
-/// One step of a bad day in a cluster of five.
+/// Applies one random fault or command to a cluster of five.
 fn random_event(world: &mut World, reported: &mut u32) {
     let (node, other) = (
         world.random_below(5) as usize,
@@ -219,7 +217,7 @@ fn counters_converge_without_double_counting_after_random_faults() {
         assert!(counters_agree(&world), "seed {seed}");
         let final_counters = counters(&world, 0);
         let total: u32 = final_counters.iter().map(|(_, failed)| failed.count).sum();
-        // Only what nobody but a crashed node knew may be lost.
+        // Only failures known solely to a crashed node may be lost.
         assert!(
             total <= reported && 2 * total > reported,
             "seed {seed}: {total} of {reported}"

@@ -1,4 +1,4 @@
-//! The limits for tickets: sessions and proxy-granting tickets are counted separately.
+//! Tests the capacity limits, which apply separately to sessions and proxy-granting tickets.
 
 use castor_engine::{Command, CreateTicketError, NewReusableTicket, Reply};
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketKey, TicketKind};
@@ -35,7 +35,7 @@ fn new_pgt(session: TicketKey) -> Command {
     }))
 }
 
-/// How many of `tries` equal commands in a row succeed.
+/// Repeats a command and returns how often it succeeded.
 fn count_created(world: &mut World, attempts: usize, command: impl Fn() -> Command) -> usize {
     let mut created = 0;
     for _ in 0..attempts {

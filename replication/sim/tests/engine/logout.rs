@@ -1,4 +1,4 @@
-//! Sessions start and end on all nodes (rules 13 to 17).
+//! Tests that logins and logouts take effect on all nodes (rules 13 to 17).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -74,7 +74,7 @@ fn logout_lists_services_just_visited_at_other_nodes() {
     }
 }
 
-/// Somebody signs in to an application, then a portal calls the same one in their name.
+/// A user visits a service, and then a portal calls the same service on the user's behalf.
 #[test]
 fn proxy_ticket_does_not_replace_a_direct_visit() {
     let mut world = World::new(3, 1);
@@ -130,8 +130,8 @@ fn visits_reach_nodes_outside_the_view_in_batches() {
     world.run_for(1_000 * MS);
     let sent = |world: &World| world.node(0).stats.deltas_sent.load(Relaxed);
     let before = sent(&world);
-    // Two tickets of one application within a millisecond get different stamps: the second one is a little
-    // too late.
+    // Space the tickets out. Within one millisecond, the second ticket for a service would get a
+    // slightly later stamp.
     let tickets = [2 * MS; 8].map(|pause| {
         world.run_for(pause);
         world.issue(0, session)
@@ -198,7 +198,7 @@ fn partitioned_node_receives_the_logout_after_healing() {
 fn logout_is_relayed_around_a_cut_link() {
     let mut world = World::new(3, 2);
     let session = world.log_in(0);
-    // Only the link between the node of the logout and one other node is cut.
+    // Cut only the link between the logout owner and one other node.
     world.cut(0, 2);
     let destroyed = world.log_out(0, session);
     assert_eq!(destroyed.missing, 1);
@@ -285,15 +285,15 @@ fn session_used_on_another_node_is_not_idle() {
     );
 }
 
-/// How often nodes were told to continue a logout.
+/// Returns how often a node took over the delivery of a logout.
 fn takeover_count(world: &World) -> usize {
     let events = world.nodes.iter().flatten().flat_map(|node| &node.events);
     let is_takeover = |event: &&EngineEvent| matches!(event, EngineEvent::DeliverLogout { .. });
     events.filter(is_takeover).count()
 }
 
-/// On a busy machine, gossip gives up a process that had no processor time for a while. Its links last
-/// longer. The node that took the logout is still working, so no other node may tell its applications.
+/// On a busy machine, gossip declares a starved process dead before its links time out. The owner
+/// is still working, so no other node may notify its services.
 #[test]
 fn gossip_alone_does_not_trigger_a_logout_takeover() {
     for seed in 0..20 {
@@ -323,7 +323,7 @@ fn gossip_alone_does_not_trigger_a_logout_takeover() {
             world.run_for(3_000 * MS);
         }
         assert_eq!(takeover_count(&world), 0, "seed {seed}");
-        // The logout is not lost either, whether the death of the node or the broken link is noticed first.
+        // A real crash still triggers the takeover, whether gossip or the link reports it first.
         world.crash(0);
         world.run_until("somebody takes over", |w| takeover_count(w) > 0);
         world.run_for(5_000 * MS);
@@ -372,7 +372,7 @@ fn logout_is_taken_over_once_when_its_owner_crashes() {
     assert_eq!(takeover_count(&world), 1);
 }
 
-/// The taker's own stream never reaches node 2, which is the one that must continue in half of the seeds.
+/// The owner's stream never reaches node 2, which must take over for half of the seeds.
 #[test]
 fn relayed_logout_is_taken_over_once() {
     for seed in 0..20 {
@@ -433,8 +433,7 @@ fn logout_relayed_after_its_owner_crashed_is_taken_over_once() {
     }
 }
 
-/// Another node passed on the logout before the taker's own stream arrived. In the end the stream tells who
-/// took it.
+/// The relayed logout arrives first. The owner's own stream later identifies the owner.
 #[test]
 fn crash_of_the_relay_does_not_trigger_a_takeover() {
     for seed in 0..20 {
@@ -495,7 +494,7 @@ fn logout_received_in_a_bootstrap_is_taken_over_once() {
     }
 }
 
-/// Most of these logouts are hours old, and their applications could not be told.
+/// In practice, most such logouts are hours old and their services were unreachable.
 #[test]
 fn takeover_of_bootstrapped_logouts_is_limited() {
     let mut world = World::new(2, 9);
@@ -615,8 +614,8 @@ fn adopted_services_are_included_in_the_logout() {
     assert_eq!(world.log_out(2, new).services.len(), 1);
 }
 
-/// Only the broken link ends the wait for a peer that has subscribed. With gossip alone the peer would stay
-/// subscribed, and every logout would wait a second for a dead node and count as partial.
+/// Only a link failure ends the wait for a subscribed peer. With gossip alone it would stay
+/// subscribed, and every logout would wait a second for a dead node.
 #[test]
 fn logout_reports_a_dead_peer_as_missing_without_waiting() {
     for seed in 0..10 {

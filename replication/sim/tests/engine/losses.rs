@@ -1,4 +1,5 @@
-//! After a death (rule 27): a node asks first, and compares only with a peer that had applied more.
+//! Tests repair after a node failure (rule 27). A survivor queries its peers, and compares only
+//! with one that applied more of the dead node's stream.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -25,7 +26,7 @@ fn has_session(world: &World, node: usize, session: &TicketKey) -> bool {
     world.node(node).store.has_body(session)
 }
 
-/// The last node dies when only the first `heirs` have its last session.
+/// Crashes the last node after its latest session has reached only the first `recipients` nodes.
 fn crash_after_partial_replication(
     size: usize,
     recipients: usize,
@@ -43,8 +44,8 @@ fn crash_after_partial_replication(
     (world, session, dead)
 }
 
-/// Link and gossip notice the death at once. While only one of them has, nodes also compare with neighbours, or try it with the
-/// dead one.
+/// Reports the crash by link and gossip together. With only one of them, nodes would also compare
+/// with neighbors or with the dead node.
 fn report_crash_to_all(world: &mut World, dead: Member) {
     for node in 0..world.size() - 1 {
         world.input(node, Input::LinkDown(dead.clone()));
@@ -116,7 +117,7 @@ fn session_spreads_after_its_only_recipient_also_crashes() {
 fn peer_that_reports_no_lost_members_is_compared() {
     let (mut world, ..) = crash_after_partial_replication(3, 2, 1);
     let older = world.node(1).member.clone();
-    // The test answers in its place.
+    // Freeze node 1, so that the test can reply in its place.
     world.freeze(1, 500 * MS);
     world.gossip_now(0);
     world.run_for(30 * MS);

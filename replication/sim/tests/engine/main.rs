@@ -1,4 +1,4 @@
-//! Tests of the engine in a simulated network that really encodes every message.
+//! Tests of the engine on a simulated network that encodes and decodes every message.
 
 #![allow(
     clippy::unwrap_used,
@@ -7,7 +7,8 @@
     unreachable_pub
 )]
 
-/// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
+/// An optimized build of the engine with switches for planted defects. They are off unless a run
+/// enables one.
 extern crate castor_mutants as castor_engine;
 
 mod bootstrap;

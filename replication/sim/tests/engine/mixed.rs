@@ -1,5 +1,4 @@
-//! Two wire versions in one cluster: a node with the older one joins, works and leaves among nodes with the
-//! newer one.
+//! Tests a cluster with two wire versions.
 
 use std::sync::atomic::Ordering::Relaxed;
 

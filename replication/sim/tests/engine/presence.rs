@@ -1,4 +1,4 @@
-//! Which nodes are shown as present. Gossip and the links do not always agree.
+//! Tests which peers are reported as present when gossip and the links disagree.
 
 use castor_engine::{Command, GossipMember, Input, MemberRemoval, PeerStatus, Reply};
 use castor_sim::world::{MS, World};
@@ -12,7 +12,7 @@ fn peer_status(world: &World, observer: usize, subject: usize) -> PeerStatus {
         .unwrap()
 }
 
-/// Tells the first node what gossip believes about the second one. The third one is alive.
+/// Gives node 0 a gossip update about node 1. Node 2 is always alive.
 fn gossip(world: &mut World, alive: bool) {
     let members = [(1, alive), (2, true)].map(|(i, alive)| GossipMember {
         member: world.node(i).member.clone(),
@@ -25,7 +25,7 @@ fn gossip(world: &mut World, alive: bool) {
     world.input(0, Input::Gossip(members.to_vec()));
 }
 
-/// The link to a killed process lasts until its time-out. Gossip knows earlier.
+/// The link to a killed process stays up until it times out, so gossip detects the failure first.
 #[test]
 fn gossip_marks_a_peer_absent_while_its_link_is_up() {
     for seed in 0..20 {
@@ -47,7 +47,7 @@ fn gossip_marks_a_peer_absent_while_its_link_is_up() {
     }
 }
 
-/// The word of gossip comes late after this process was stopped for a while. An answer is newer.
+/// After a pause, gossip may be stale. A heartbeat reply is more recent.
 #[test]
 fn heartbeat_reply_overrides_gossip() {
     for seed in 0..20 {
@@ -130,7 +130,7 @@ fn only_an_absent_node_can_be_removed() {
     );
     let stranger = castor_proto::ids::NodeName::parse("stranger").unwrap();
     assert_eq!(remove(&mut world, 0, stranger), MemberRemoval::Unknown);
-    // The operator of the other node may be wrong, or this side of a broken link may know better.
+    // A removal reported by a peer is ignored while the node is still present here.
     world.input(0, Input::Removed(third.clone()));
     assert!(knows(&world, 0, 2));
 
@@ -148,7 +148,7 @@ fn only_an_absent_node_can_be_removed() {
         MemberRemoval::Unknown
     );
 
-    // The node is set up again. What was said about its earlier process no longer counts.
+    // After a restart, the removal of the earlier incarnation no longer applies.
     world.start(2);
     world.run_until("it is ready", |w| w.is_ready(2));
     world.input(0, Input::Removed(third));

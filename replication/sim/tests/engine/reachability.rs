@@ -1,4 +1,5 @@
-//! What a node reaches, whether it is preferred, and when it may start alone (rules 38 to 40).
+//! Tests connectivity, the choice of primary nodes, and when a node may start alone (rules 38 to
+//! 40).
 
 use castor_engine::{
     Command, Connectivity, CreateTicketError, Input, Reachability, Reply, SeedStatus, StartBlocked,

@@ -1,4 +1,4 @@
-//! The refresh tokens of a grant: one after the other, and only one application has them (rule 37).
+//! Tests refresh token rotation and reuse detection (rule 37).
 
 use castor_engine::Reply;
 use castor_proto::ticket::TicketKey;
@@ -60,7 +60,7 @@ fn unreplicated_rotation_survives_a_crash() {
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.crash(0);
     world.heal();
-    // One window of the application has the new token, the other the old one.
+    // One window of the client has the new token, and another still has the old one.
     assert_eq!(world.refresh(1, grant, 2), Some(2));
     assert_eq!(world.refresh(2, grant, 1), Some(2));
     world.run_for(70 * SECOND);

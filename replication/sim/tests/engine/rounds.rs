@@ -1,5 +1,5 @@
-//! Digest rounds and divergence (rule 19): every planted difference is found, repaired and counted, and
-//! nothing else is counted.
+//! Tests that digest rounds find, repair and count every injected difference, with no false
+//! positives (rule 19).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -18,7 +18,7 @@ fn divergence_count(world: &World) -> u64 {
     nodes.map(|node| node.stats.diverged.load(Relaxed)).sum()
 }
 
-/// Reports a divergence as early as the rule allows, so that a wrong report is as likely as possible.
+/// Reports divergences as early as the rule allows, to make false positives as likely as possible.
 fn disable_quiet_period(config: &mut Config) {
     config.quiet_period = 0;
 }
@@ -46,7 +46,7 @@ fn silently_lost_ticket_is_repaired_and_counted() {
         assert!(world.node(1).store.inject_loss(&sessions[7]));
         assert!(!world.converged());
         let lost_at = world.now;
-        // The maintained digests of one shard are computed anew each second: this takes 256 s and a few
+        // One shard's digests are recomputed per second, so this takes up to 256 s plus a few
         // rounds.
         while !world.converged() {
             world.run_for(SECOND);
@@ -60,7 +60,7 @@ fn silently_lost_ticket_is_repaired_and_counted() {
             nodes.flat_map(|node| &node.events).any(is_reported),
             "seed {seed}"
         );
-        // The difference is not counted again and again.
+        // The same difference is not counted repeatedly.
         let count = divergence_count(&world);
         assert!(count <= 4, "seed {seed}: {count} for one ticket");
         world.run_for(60 * SECOND);
@@ -68,7 +68,7 @@ fn silently_lost_ticket_is_repaired_and_counted() {
     }
 }
 
-/// Adds ended tickets of one shard to one node only, with ends `apart` milliseconds from each other.
+/// Adds tombstones to one shard of one node, with expiry times `spacing_ms` apart.
 fn insert_tombstones(world: &mut World, node: usize, shard: u8, count: u32, spacing_ms: u64) {
     let from = world.node(1 - node).member.clone();
     let expiry = |number: u32| 1_800_090_000_000 + u64::from(number) * spacing_ms;
@@ -178,7 +178,8 @@ fn expiry_under_clock_skew_is_not_a_divergence() {
     }
 }
 
-/// A dying node gave a session to one other node only. The rest gets it from that one.
+/// A session reaches only one peer before its origin crashes. The others must get it from that
+/// peer.
 fn assert_survivors_converge(size: usize) {
     for seed in 0..10 {
         let mut world = World::with_config(size, seed, |config| config.ack_timeout = 200 * MS);
@@ -239,8 +240,8 @@ fn create_short_session(world: &mut World, node: usize, lifetime_ms: u64) -> Tic
     }
 }
 
-/// One node has missed the logout of a session that ends soon. The node that took the logout is dead, so its
-/// stream does not bring it.
+/// One node misses the logout of a session that expires soon. The logout owner crashes, so its
+/// stream cannot deliver it.
 #[test]
 fn missed_logout_is_repaired_shortly_before_expiry() {
     for remaining in [250, 100, 30, 10, 6] {
@@ -270,7 +271,7 @@ fn missed_logout_is_repaired_shortly_before_expiry() {
     }
 }
 
-/// The same without any break: digest rounds find it.
+/// Without a crash or partition, only digest rounds can find the difference.
 #[test]
 fn unexplained_difference_is_repaired_shortly_before_expiry() {
     for (seed, remaining) in [(0, 299_000), (1, 120_000), (2, 60_000), (3, 40_000)] {
@@ -303,7 +304,7 @@ fn expiring_tickets_cause_no_repairs() {
         (0..skews.len()).for_each(|i| world.start(i));
         let all_ready = |w: &World| (0..w.size()).all(|i| w.is_ready(i));
         world.run_until("all are ready", all_ready);
-        // The comparisons that follow end before the first change is on its way.
+        // Let the initial comparisons finish before the first write.
         world.run_for(SECOND);
         for step in 0..3_000 {
             let lifetime = 20_000 + world.random_below(600_000);
@@ -323,7 +324,7 @@ fn expiring_tickets_cause_no_repairs() {
     }
 }
 
-/// With more nodes than a view has, some uses are on their way at every moment.
+/// In a cluster larger than a view, some visits are always in flight.
 #[test]
 fn rounds_ignore_deltas_in_flight_but_find_real_differences() {
     let buckets_listed = |world: &World| -> u64 {

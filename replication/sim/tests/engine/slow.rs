@@ -1,4 +1,4 @@
-//! Slow networks: a distant node gets the time that the way takes, and all rules still hold.
+//! Tests that timeouts adapt to the latency between nodes.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -6,10 +6,10 @@ use castor_engine::ClaimOutcome;
 
 use castor_sim::world::{MS, World, is_valid};
 
-/// One direction of a slow line on which a lost packet was just sent again. A round trip takes 0.7 s.
+/// The one-way delay of a slow link with a retransmission. A round trip takes 0.7 s.
 const SLOW_DELAY: (u64, u64) = (350 * MS, 350 * MS);
 
-/// Nodes that have measured their distance for a while.
+/// Returns a cluster whose nodes have already measured their round-trip times.
 fn high_latency_cluster(seed: u64) -> World {
     let mut world = World::new(3, seed);
     world.network.delay = SLOW_DELAY;
@@ -35,8 +35,8 @@ fn claim_on_slow_links_takes_one_round_trip_without_fallback() {
     }
 }
 
-/// The way becomes slow between the measurement, which is rare here, and the claim. The nodes expect an
-/// answer within a few milliseconds, and must still get one within the two seconds of a claim.
+/// Latency rises between the last ping and the claim. The nodes expect a reply within milliseconds,
+/// but the claim must still succeed within its two seconds.
 #[test]
 fn claim_survives_a_sudden_latency_increase() {
     for seed in 0..60 {

@@ -1,4 +1,4 @@
-//! Streams, gaps and repair (rules 18 and 19).
+//! Tests streams, gaps and repair (rules 18 and 19).
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -70,7 +70,7 @@ fn deltas_dropped_from_the_ring_are_repaired() {
     assert!(world.node(2).stats.repaired.load(Relaxed) > 0);
 }
 
-/// What the origin reports about a peer: its lag, and whether it has acknowledged everything.
+/// Returns a peer's lag as the origin reports it, and whether the peer has acknowledged everything.
 fn stream_status(world: &World, origin: usize, peer: usize) -> (u64, bool) {
     let status = world.node(origin).engine.status();
     let mut peers = status.peers.iter();
@@ -114,8 +114,7 @@ fn lag_includes_dropped_deltas_until_they_are_repaired() {
     assert!(skipped > 0, "no subscription passed over anything");
 }
 
-/// When the clocks differ, the comparison that closes a gap leaves nothing out, not even tickets that end
-/// soon.
+/// Under clock skew, the comparison that closes a gap must also cover tickets that expire soon.
 #[test]
 fn gap_repair_is_complete_under_clock_skew() {
     for (seed, skew_ms) in [10_000, -10_000, 400_000, -400_000].into_iter().enumerate() {
@@ -129,7 +128,8 @@ fn gap_repair_is_complete_under_clock_skew() {
             loss: 1_000,
             ..RELIABLE_NETWORK
         });
-        // Some end within the present bucket of five minutes, some later. For the peer none has ended yet.
+        // Some sessions expire in the current five-minute bucket and some later. None has expired
+        // by the peer's clock.
         let lifetimes = [skew_ms.max(0) as u64 + 120_000, 1_200_000];
         let numbers: Vec<_> = (0..50)
             .map(|i| world.command(0, World::new_session("ada", lifetimes[i % 2], 7_200_000)))
@@ -198,7 +198,7 @@ fn node_with_rolled_back_memory_is_fenced() {
     let mut world = World::new(2, 1);
     world.log_in(0);
     let peer = world.node(1).member.clone();
-    // A peer asks for changes of this incarnation that it never made.
+    // The peer claims to have deltas that this incarnation never produced.
     let subscribe = PeerMessage::Subscribe {
         nonce: 1,
         have: 1_000,
@@ -230,8 +230,8 @@ fn stream_resumes_after_a_one_sided_link_failure() {
     assert_eq!(world.node(0).stats.create_partial.load(Relaxed), 0);
 }
 
-/// When the ring has dropped what a peer lacks, the peer is told of a gap. If later messages overtake this
-/// one, it is outdated, and no sign of a memory that went back.
+/// A gap notice may be overtaken by later messages. It is then merely stale, and does not indicate
+/// a memory rollback.
 #[test]
 fn late_gap_notice_does_not_cause_fencing() {
     use castor_engine::{EngineEvent, Input};
@@ -281,8 +281,8 @@ fn awaited_deltas_reach_a_peer_that_subscribes_after_a_gap() {
     }
 }
 
-/// A subscription that is delivered twice may move the stream past changes that the peer lacks. The peer
-/// ignores the answer to a question that it no longer asks.
+/// A duplicated subscription can move the stream past deltas that the peer lacks, and the peer
+/// ignores the reply because it is no longer waiting for it.
 #[test]
 fn unannounced_gap_triggers_a_new_subscription() {
     use castor_engine::Input;
@@ -297,7 +297,7 @@ fn unannounced_gap_triggers_a_new_subscription() {
         phase: Phase::Bootstrapping,
     };
     world.input(0, Input::Message(peer.clone(), ping));
-    // A last use, which no request waits for, is sent and lost.
+    // A last-use update, which no request waits for, is sent and lost.
     let weather = world.network;
     world.network.loss = 1_000;
     world.command(0, World::new_ticket(session, "https://app.example.org/"));
@@ -311,7 +311,6 @@ fn unannounced_gap_triggers_a_new_subscription() {
     assert_eq!(stream_status(&world, 0, 1), (0, true));
 }
 
-/// Heartbeats can overtake each other. An old one does not replace the news of a later one.
 #[test]
 fn reordered_heartbeat_is_ignored() {
     use castor_engine::Input;
@@ -339,7 +338,7 @@ fn reordered_heartbeat_is_ignored() {
         world.input(0, Input::Message(peer.clone(), ping));
         assert_eq!(phase(&world), Some(expected));
     }
-    // An answer does not tell when it was given.
+    // A pong does not say when it was sent, so its phase is ignored.
     let late = PeerMessage::Pong {
         sent: now,
         wall: world.true_time(),
@@ -425,7 +424,7 @@ fn background_writes_are_batched() {
     assert_eq!(batches_at(&mut world, start, 13, Input::Tick), [1, 1]);
 }
 
-/// What the event loop asks before it lets tickets wait for each other.
+/// The event loop uses this count to decide whether to delay tickets for batching.
 #[test]
 fn ticket_batching_yields_to_logins_logouts_and_drain() {
     let mut world = World::new(3, 1);
@@ -476,8 +475,8 @@ fn draining_node_does_not_delay_deltas() {
     );
 }
 
-/// After a break no request waits for the changes that have gathered. They are sent as fast as the peer can
-/// process them, even if few changes fill a batch.
+/// No request waits for the backlog after a partition. It must still be sent as fast as the peer
+/// acknowledges it, even if a few deltas fill a batch.
 #[test]
 fn backlog_of_large_deltas_advances_with_each_ack() {
     const PACE: u64 = 10 * MS;

@@ -1,5 +1,5 @@
-//! Two releases in one cluster: what the newer one adds survives an upgrade and the way back, and is written
-//! only when no node needs the older one.
+//! Tests that fields added by a newer release survive on older nodes, and are written only after
+//! the upgrade is finished.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn new_fields_are_refused_until_the_upgrade_is_finished() {
     let too_early = Err(CreateTicketError::Field(FieldError::TooEarly));
     assert_eq!(create(&mut world, 0, session_with_field(false)), too_early);
     assert_eq!(finish_upgrade(&mut world, 0), [World::name(2)]);
-    // The last node is upgraded. The way back stays open, also for a node that starts again.
+    // Upgrade the last node. Rollback stays possible, even after another restart.
     for (node, wire) in [(2, V3), (0, V3)] {
         world.wire[node] = wire;
         world.crash(node);
@@ -85,7 +85,7 @@ fn new_fields_are_refused_until_the_upgrade_is_finished() {
     assert!(world.node(1).store.find(&session).is_some());
 }
 
-/// It cannot know which release runs on the far side of a cut.
+/// A node cannot know which release runs on the other side of a partition.
 #[test]
 fn upgrade_cannot_finish_before_all_nodes_are_known() {
     let mut world = World::empty(3, 1, |_| {});

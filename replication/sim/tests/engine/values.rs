@@ -1,12 +1,12 @@
-//! A value that nobody has issued is used once in the whole cluster (rule 23).
+//! Tests that a single-use value without an issuing node is accepted at most once in the cluster
+//! (rule 23).
 
 use castor_engine::{ClaimOutcome, OneTimeToken, Value};
 use castor_sim::world::{MS, World, is_valid};
 
-/// Longer than a node that has started takes to vote on a value that is as old as the node.
+/// Longer than a new voter waits before it votes on a value created at its start.
 const VOTING_DELAY: u64 = 100_000 * MS;
 
-/// A value that is made now and lives for this long.
 fn new_value(world: &World, of: u128, lifetime_ms: u64) -> Value {
     let since = world.code_step(1) * world.step_ms;
     let until = since + lifetime_ms;
@@ -53,7 +53,7 @@ fn restarted_voter_abstains_on_an_older_value() {
     let mut world = World::new(3, 1);
     world.run_for(VOTING_DELAY);
     let old = new_value(&world, 1, 3_600_000);
-    // Nodes 0 and 1 decide, and nobody else hears of it.
+    // Nodes 0 and 1 decide without node 2 receiving the decision.
     world.cut(0, 2);
     world.cut(1, 2);
     assert!(is_valid(&use_value(&mut world, 0, old, 1)));

@@ -1,4 +1,4 @@
-//! A peer that lies is refused, counted by reason, and fenced if it continues.
+//! Tests that protocol violations are refused and counted, and that a repeat offender is fenced.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,7 +13,7 @@ use castor_sim::world::{MS, World, is_valid};
 
 const SECOND: u64 = 1_000 * MS;
 
-/// After this many violations a peer is fenced. The same number as in the engine.
+/// A peer is fenced after this many violations. Must match the engine's limit.
 const MAX_VIOLATIONS: usize = 8;
 
 /// The violations of node 0 that node 1 has refused so far.
@@ -26,7 +26,7 @@ fn recorded_violations(world: &World) -> Vec<ProtocolViolation> {
     events.filter_map(violation).collect()
 }
 
-/// Whether a node was told to exit and accepted it.
+/// Whether the node has accepted that it must exit.
 fn is_fenced(world: &World, node: usize) -> bool {
     let is_fence = |event: &EngineEvent| matches!(event, EngineEvent::Fenced);
     world.node(node).events.iter().any(is_fence)
@@ -37,7 +37,8 @@ fn send_from_node_0(world: &mut World, message: PeerMessage) {
     world.input(1, Input::Message(offender, message));
 }
 
-/// Node 0 lies to node 1 again and again, and is fenced. The others continue without it.
+/// Sends invalid messages from node 0 to node 1 until node 0 is fenced, then checks that the others
+/// continue.
 fn assert_repeat_offender_is_fenced(
     world: &mut World,
     violation: ProtocolViolation,
@@ -178,8 +179,8 @@ fn stream_going_backwards_is_fenced_immediately() {
         world.log_in(0);
     });
     world.run_for(SECOND);
-    // The link comes up again. The answer to the new subscription reports fewer changes than were sent
-    // before.
+    // After the link is restored, the reply to the new subscription reports fewer deltas than were
+    // already sent.
     let offender = world.node(0).member.clone();
     world.cut(0, 1);
     world.run_for(3 * SECOND);
@@ -195,8 +196,8 @@ fn stream_going_backwards_is_fenced_immediately() {
     assert_eq!(world.node(1).stats.peers_fenced.load(Relaxed), 1);
 }
 
-/// Nobody lies here. A process is restored from a memory snapshot with the same incarnation, and the only
-/// other node notices it (rule 1).
+/// A process is restored from a memory snapshot with the same incarnation, and the only other node
+/// detects this (rule 1).
 #[test]
 fn rolled_back_incarnation_is_fenced_by_a_peer() {
     for seed in 0..10 {
@@ -252,7 +253,6 @@ fn infrequent_violations_do_not_cause_fencing() {
     assert_eq!(world.node(1).stats.peers_fenced.load(Relaxed), 0);
 }
 
-/// A node that lies to all others is told by all of them to exit, and does so.
 #[test]
 fn node_fenced_by_all_peers_exits() {
     let mut world = World::new(3, 1);
@@ -268,8 +268,8 @@ fn node_fenced_by_all_peers_exits() {
     assert!(!world.node(0).engine.is_ready());
 }
 
-/// An acknowledgement of changes that were never made, a subscription after them, and the order to exit. Each
-/// would be right if the memory of the process had gone back.
+/// Messages that imply a rollback of the receiver's memory: an acknowledgement and a subscription
+/// beyond its head, and an order to exit.
 fn accusations() -> [PeerMessage; 3] {
     [
         PeerMessage::DeltasAck {

@@ -1,4 +1,4 @@
-//! Voters that restart (rule 41), and codes that are decided without the voters (rule 42).
+//! Tests voters that restart (rule 41) and codes that are decided without the voters (rule 42).
 
 use castor_engine::{
     AcceptorSet, ClaimOutcome, Code, Command, EngineEvent, MfaQuorum, OneTimeToken, Value,
@@ -7,7 +7,7 @@ use castor_sim::world::{MS, World, is_valid};
 
 const DETECTION_TIME: u64 = 5_000 * MS;
 
-/// Three voters that vote on the present codes.
+/// Returns three voters that have passed their startup delay.
 fn voting_cluster() -> World {
     let mut world = World::empty(3, 1, |_| {});
     world.recovers_votes = true;

@@ -1,4 +1,4 @@
-//! The voter list moves to its target, and no code is accepted twice meanwhile (rules 43 to 46).
+//! Tests that the voter list moves to its target without accepting a code twice (rules 43 to 46).
 
 use castor_engine::{Code, Command, VoterChangeBlocked, VoterStatus};
 use castor_proto::voters::{VoterHistory, VoterRecord, VoterSet};

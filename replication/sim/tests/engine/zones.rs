@@ -1,4 +1,4 @@
-//! The view follows the zones (rule 2), and what that is worth when a site is lost or cut off.
+//! Tests zone-aware views (rule 2) when a site is lost or partitioned.
 
 use std::sync::Arc;
 
@@ -49,13 +49,12 @@ fn view_distribution(ticket: &TicketBody) -> (usize, usize) {
     (at_site_a, ticket.view.len() - at_site_a)
 }
 
-/// A ticket issued at each node.
 fn issue_at_each_node(world: &mut World) -> Vec<Arc<TicketBody>> {
     let session = world.log_in(0);
     (0..SIZE).map(|i| world.issue(i, session)).collect()
 }
 
-/// What this node answers when it claims all of these tickets at once.
+/// Claims all tickets concurrently at one node, and returns the outcomes with their indices.
 fn claim_all(
     world: &mut World,
     node: usize,
@@ -94,7 +93,7 @@ fn draining_site_is_excluded_from_views() {
     assert_eq!(view_distribution(&world.issue(0, session)), (1, 0));
 }
 
-/// Nodes of an older release tell no zone, and choose without regard to zones.
+/// Nodes of an older release report no zone and ignore zones when they choose a view.
 #[test]
 fn nodes_without_a_zone_take_part() {
     let mut world = World::empty(SIZE, 1, |_| {});
@@ -143,7 +142,7 @@ fn ticket_is_usable_only_at_its_own_site_during_a_partition() {
         for (issuer, ticket) in after.iter().enumerate() {
             assert!(is_valid(&world.claim(issuer, &ticket.id, 1)), "seed {seed}");
         }
-        // Both sites go on, each with tickets of its own for the same session.
+        // Both sites keep issuing tickets for the same session.
         world.run_for(3_000 * MS);
         for (site, expected) in [(&SITE_A[..], (1, 0)), (&SITE_B[..], (0, 3))] {
             let ticket = world.issue(site[0], session);
@@ -177,7 +176,8 @@ fn cross_site_latency_delays_only_logins() {
         for validator in site {
             let started = world.now;
             let ticket = world.issue(site[0], session);
-            // A node without the ticket asks the issuer first, which the id names first.
+            // A node without the ticket queries the issuer first, which comes first in the ticket
+            // id.
             let claim = Command::Claim {
                 key: ticket.id.key(),
                 hints: ticket.view.iter().map(|m| m.node.clone()).collect(),

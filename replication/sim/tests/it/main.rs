@@ -1,5 +1,5 @@
-//! What the simulator promises: the same seed gives exactly the same run, enough happens for the simulated
-//! days to count, and a cluster without faults breaks no invariant.
+//! Tests that the simulator is deterministic, generates enough activity, and reports no violation
+//! on a correct engine.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -53,7 +53,7 @@ fn runs_do_enough_work_and_violate_no_invariant() {
         assert_eq!(outcome.violation, None, "seed {seed}");
         totals.add(outcome);
     }
-    // Here healing, during which nobody makes requests, takes longer than the phase with faults.
+    // In these short runs, the healing phase without requests is longer than the fault phase.
     assert!(totals.operations > 8 * 15 * 10, "{}", totals.operations);
     assert!(
         totals.successes * 5 > totals.operations,

@@ -1,9 +1,11 @@
-//! A model of how the record of somebody's second factors changes while any message may be lost.
+//! A model of updates to a user's MFA record when any message may be lost.
 //!
-//! There are two changes, of which one is a reset. Stamps follow the order of the writes. Once the reset was answered, no later
-//! version may lack it. Without any one of its conditions, the rule must allow one.
+//! There are two updates, one of which is a reset. Versions are ordered by write time. Once the
+//! reset is acknowledged, every later version must include it. Removing any condition of the
+//! protocol must break this.
 //!
-//! Does not cover: two changes at the same moment, just after the author of a third one has died half-way.
+//! The model does not cover two concurrent updates just after the author of a third has crashed
+//! midway.
 
 use stateright::{Checker, Model, Property};
 
@@ -12,17 +14,17 @@ const CHANGES: usize = 2;
 const RESET: usize = 0;
 const RESET_IS_DURABLE: &str = "an answered reset stays";
 
-/// Nodes, one bit for each.
+/// A bit set of nodes.
 type NodeSet = u8;
 
-/// The conditions of the rule.
+/// The conditions of the protocol, which can be disabled individually.
 #[derive(Clone, Copy, Debug)]
 struct UpdateProtocol {
-    /// A change begins with what most nodes have.
+    /// An update starts from the latest version in a quorum.
     quorum_read: bool,
-    /// Only one change under way follows a version.
+    /// Only one update in progress may succeed a given version.
     exclusive_claim: bool,
-    /// Most nodes have the new version before the answer.
+    /// A quorum has the new version before the update is acknowledged.
     quorum_write: bool,
 }
 
@@ -36,7 +38,7 @@ const FULL_PROTOCOL: UpdateProtocol = UpdateProtocol {
 enum UpdatePhase {
     #[default]
     Idle,
-    /// It has begun at this node with this version, which that change has claimed before.
+    /// The node, the base version, and the update that had last claimed that version.
     Started(usize, usize, Option<usize>),
     Claimed(usize, usize),
     Written(usize),
@@ -46,9 +48,9 @@ enum UpdatePhase {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
-    /// For each version whether it knows of the reset.
+    /// Whether each version includes the reset.
     versions: Vec<bool>,
-    /// Who claimed last to follow a version.
+    /// The update that last claimed each version.
     claims: Vec<Option<usize>>,
     /// The version that each node has.
     nodes: [usize; NODES],
@@ -57,7 +59,7 @@ struct State {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Action {
-    /// The change begins at a node, which hears of the versions of others.
+    /// An update starts at a node, which reads the versions of a set of nodes.
     Begin(usize, usize, NodeSet),
     Claim(usize),
     Write(usize),
@@ -116,7 +118,7 @@ impl Model for UpdateProtocol {
                 {
                     actions.push(Action::Claim(change));
                 }
-                // The node looks whether it still has that version.
+                // The node checks that it still has the base version.
                 UpdatePhase::Claimed(node, base) if state.nodes[node] == base => {
                     actions.push(Action::Write(change));
                 }
@@ -190,7 +192,7 @@ impl Model for UpdateProtocol {
     }
 }
 
-/// How an answered reset can be undone.
+/// Returns a sequence of actions that undoes an acknowledged reset, if there is one.
 fn find_lost_reset(protocol: UpdateProtocol) -> Option<Vec<Action>> {
     let checker = protocol.checker().threads(2).spawn_bfs().join();
     let path = checker.discovery(RESET_IS_DURABLE)?;

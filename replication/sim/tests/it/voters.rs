@@ -1,7 +1,9 @@
-//! A model of who may vote on a one-time code while nodes restart, lose a disk and change their list (rules 23, 43 and 44).
+//! A model of voting on a one-time code while nodes restart, lose a disk and change the voter list
+//! (rules 23, 43 and 44).
 //!
-//! It has one code and two attempts. A vote is a plain grant, and the successor of a list is simply given, because both are
-//! ordinary Paxos. A vote stays given, as its message may arrive late. Without any one condition, there must be two winners.
+//! It has one code and two attempts. Votes and the choice of the next list are atomic, because both
+//! are ordinary Paxos. A vote is never withdrawn, since its message may arrive late. Removing any
+//! condition must allow two winners.
 
 use stateright::{Checker, Model, Property};
 
@@ -16,11 +18,11 @@ type NodeSet = u8;
 enum VotingCondition {
     /// A process that started after the code became usable does not vote on it.
     AbstainAfterRestart,
-    /// The same for one that adopts a list without a handover.
+    /// Neither does a process that adopts a list without a handover.
     AbstainAfterAdoption,
     /// A voter that has accepted a successor does not vote.
     AcceptorStops,
-    /// It still does not after a restart.
+    /// That voter does not resume voting after a restart.
     StopIsStored,
     /// A list takes effect only after a majority of its predecessor has stopped.
     MajorityStops,
