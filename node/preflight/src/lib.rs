@@ -1,8 +1,9 @@
-//! Reads everything that a node needs before it binds anything: certificates, keys, users, service definitions and
-//! templates.
+//! Reads and checks everything that a node needs before it binds a socket: certificates, keys,
+//! users, service definitions and templates.
 //!
-//! `castor serve` and `castor config check` use the same checks. They report all problems at once, each in one line
-//! that names the key, the file and the remedy, and says whether it may pass by itself.
+//! `castor serve` and `castor config check` share these checks. All problems are reported at once.
+//! Each is one line with the setting, the file and a remedy, and is marked as transient or
+//! permanent.
 
 pub mod problem;
 mod sockets;
@@ -40,7 +41,7 @@ use castor_web::Web;
 use problem::{StartupProblem, is_transient};
 pub use warnings::warnings;
 
-/// Everything that a node is made from, read and checked.
+/// The loaded and validated inputs of a node.
 #[derive(Debug)]
 pub struct NodeInputs {
     /// The configuration.
@@ -63,18 +64,18 @@ pub struct NodeInputs {
     pub directories: Vec<Arc<LdapAuthenticator>>,
     /// The sources of attributes.
     pub sources: Vec<Arc<AttributeResolver>>,
-    /// The other providers at which people sign in.
+    /// The external IdPs.
     pub upstreams: Vec<Arc<UpstreamProvider>>,
     /// The service definitions.
     pub services: Arc<ServiceFolder>,
     /// Templates and assets.
     pub web: Arc<Web>,
-    /// The certificate authorities that are trusted for calls to applications.
+    /// The CAs that are trusted for outbound requests.
     pub trust: OutboundTrust,
 }
 
 impl NodeInputs {
-    /// Mistakes in files whose other entries are in force: the subject, and one line for each mistake.
+    /// Returns the errors in files that were only partly loaded, by subsystem, one error per line.
     pub fn skipped_entries(&self) -> Vec<(&'static str, String)> {
         let services: Vec<String> = self
             .services
@@ -95,11 +96,11 @@ impl NodeInputs {
     }
 }
 
-/// Reads and checks the files that `loaded` names.
+/// Reads and checks the files that the configuration names.
 ///
 /// # Errors
 ///
-/// Every problem, one line each.
+/// Returns all problems found.
 pub fn check(
     loaded: LoadedConfig,
     clock: &Clock,
@@ -191,7 +192,7 @@ fn node_name(config: &Config) -> Result<NodeName, StartupProblem> {
     })
 }
 
-/// Whether this host may still get the name that its node takes.
+/// Returns whether the node is named after the host, and the host name may not be set yet.
 fn lacks_host_name(config: &Config, node: Option<&NodeName>) -> bool {
     config.node.name.is_none() && node.is_none_or(|node| node.as_str() == "localhost")
 }
@@ -240,7 +241,7 @@ fn load_web(config: &Config) -> Result<Web, StartupProblem> {
     })
 }
 
-/// The files that directories and sources of attributes need.
+/// Returns the files that directories and attribute sources need.
 fn account_source_files(config: &Config) -> impl Iterator<Item = &Path> {
     let sources = config.authn.attributes.0.iter();
     let source_files = sources.clone().flat_map(|source| {
@@ -264,8 +265,8 @@ fn audit_path(config: &Config) -> Option<&Path> {
         .flatten()
 }
 
-/// Whether the audit file can be written. The check does not create it: it may run as another user than the service,
-/// which could then not write the file.
+/// Checks that the audit file is writable, without creating it. The check may run as another user,
+/// and the service could then not write the file.
 fn check_audit_file(config: &Config) -> Result<(), StartupProblem> {
     let Some(path) = audit_path(config) else {
         return Ok(());
@@ -295,19 +296,19 @@ fn check_audit_file(config: &Config) -> Result<(), StartupProblem> {
     })
 }
 
-/// The listener's certificate and key, when it has them.
+/// Loads the public listener's certificate and key, if they are configured.
 pub fn http_identity(
     config: &Config,
     clock: &Clock,
 ) -> Result<Option<tls::TlsIdentity>, tls::TlsError> {
     match (&config.http.tls.certificate, &config.http.tls.key) {
         (Some(certificate), Some(key)) => tls::load(certificate, key, clock.wall_ms()).map(Some),
-        // The checks of the configuration refuse one without the other.
+        // Configuration validation rejects one without the other.
         (None, _) | (_, None) => Ok(None),
     }
 }
 
-/// This node's certificate and key in its cluster.
+/// Loads this node's cluster certificate and key.
 pub fn cluster_identity(
     config: &ClusterConfig,
     node: &NodeName,
@@ -316,7 +317,7 @@ pub fn cluster_identity(
     load_identity(config, node, clock).map_err(|error| error.message)
 }
 
-/// The same; an error also says whether it may pass by itself.
+/// Like `cluster_identity`, but the error also records whether it is transient.
 fn load_identity(
     config: &ClusterConfig,
     node: &NodeName,
@@ -328,7 +329,7 @@ fn load_identity(
     let certificate = read("cluster.certificate", &config.certificate)?;
     let key = read("cluster.key", &config.key)?;
     let mut ca = read("cluster.ca_file", &config.ca_file)?;
-    // If it is unknown whether the file exists, reading it says why.
+    // If the existence check fails, read the file to get a proper error.
     if config.join_ca_file().try_exists().unwrap_or(true) {
         ca.push('\n');
         ca.push_str(&read("cluster.ca_file", &config.join_ca_file())?);
@@ -354,7 +355,7 @@ fn load_identity(
     })
 }
 
-/// The keys that the node was set up with, and what has become of them since.
+/// Loads the configured key ring, and merges the stored key state.
 fn load_keyring(config: &Config) -> Result<StoredClusterKeys, StartupProblem> {
     let path = &config.cluster.keyring_file;
     let to_problem = |message: String| StartupProblem::new(message, [path.as_path()]);
@@ -394,13 +395,13 @@ fn describe_unreadable(key: &str, path: &Path, error: &std::io::Error) -> String
     )
 }
 
-/// The group of the administration socket. That of the help desk must be there, too.
+/// Resolves the group of the administration socket, and checks that the help desk's group exists.
 fn admin_group(config: &Config) -> Result<Option<u32>, String> {
     resolve_group("ops.help_desk_group", config.ops.help_desk_group.as_deref())?;
     resolve_group("ops.admin_group", config.ops.admin_group.as_deref())
 }
 
-/// The number of a group of this machine that a setting names.
+/// Looks up a local group's id. `key` is the setting to name in an error.
 pub fn resolve_group(key: &str, name: Option<&str>) -> Result<Option<u32>, String> {
     let Some(name) = name else {
         return Ok(None);
@@ -458,7 +459,7 @@ fn open_databases(
 
 type Directories = Vec<Arc<LdapAuthenticator>>;
 
-/// The directories and the sources of attributes.
+/// Opens the directories and the attribute sources.
 fn open_directories(config: &Config) -> Result<(Directories, Vec<Arc<AttributeResolver>>), String> {
     let directories = config.authn.ldap.0.iter();
     let directories = directories.map(|directory| LdapAuthenticator::open(directory).map(Arc::new));

@@ -1,4 +1,4 @@
-//! Why a node does not start: for a person to mend, or something that may pass by itself.
+//! Classifies startup problems as transient, or as needing an operator.
 
 use std::fs::File;
 use std::io::{Error, ErrorKind, Read as _};
@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use castor_config::ConfigError;
 
-/// One problem in one line.
+/// A reason why a node cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartupProblem {
-    /// The line.
+    /// A one-line description.
     pub message: String,
-    /// Whether it may pass by itself: a file, a mount or the right time may come a moment later.
+    /// Whether it may resolve itself, because a file or mount appears or the clock is set.
     pub transient: bool,
 }
 
 impl StartupProblem {
-    /// One that passes if it is because one of these files or folders is not there yet.
+    /// Creates a problem, which is transient if one of `paths` is not available yet.
     pub(super) fn new<'a>(
         message: impl ToString,
         paths: impl IntoIterator<Item = &'a Path>,
@@ -27,7 +27,6 @@ impl StartupProblem {
         }
     }
 
-    /// One that passes if `may_pass` says so as well.
     pub(super) fn transient_if(mut self, transient: bool) -> Self {
         self.transient |= transient;
         self
@@ -40,7 +39,7 @@ impl std::fmt::Display for StartupProblem {
     }
 }
 
-/// The mistakes of a configuration. It, or the file of a secret that it names, may come later.
+/// Converts configuration errors. A missing configuration or secret file is transient.
 pub fn from_config_error(error: &ConfigError) -> Vec<StartupProblem> {
     let unreadable_path = |line: &str| {
         let (before, after) = line.split_once("cannot read ")?;
@@ -56,13 +55,13 @@ pub fn from_config_error(error: &ConfigError) -> Vec<StartupProblem> {
     problems.collect()
 }
 
-/// The lines of several problems.
+/// Formats problems, one per line.
 pub fn format_lines(problems: &[StartupProblem]) -> String {
     let lines = problems.iter().map(ToString::to_string);
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Whether a file or folder is not there yet, or a file is still empty. Only a person changes who may read it.
+/// Returns whether a path is missing or is an empty file. A permission error needs an operator.
 fn may_appear_later(path: &Path) -> bool {
     let result = std::fs::metadata(path).and_then(|metadata| match metadata.is_dir() {
         true => std::fs::read_dir(path).map(|_| false),
@@ -74,7 +73,7 @@ fn may_appear_later(path: &Path) -> bool {
     result.unwrap_or_else(|error| is_transient(&error))
 }
 
-/// Whether the next attempt may succeed although nobody has changed anything.
+/// Returns whether a retry may succeed without intervention.
 pub fn is_transient(error: &Error) -> bool {
     use ErrorKind::{InvalidFilename, InvalidInput, NotADirectory, PermissionDenied};
     let permanent = [

@@ -9,13 +9,13 @@ use super::problem::{StartupProblem, is_transient};
 use castor_config::{Config, ListenAddress};
 use castor_ops::audit::{self, AuditError};
 
-/// Checks the listeners on Unix sockets and the socket of syslog.
+/// Checks the Unix socket listeners and the syslog socket.
 ///
 /// A missing folder is not a problem, because a service manager may create it.
 ///
 /// # Errors
 ///
-/// The first problem, as one line with the key and the remedy, and whether it may pass by itself: syslog may start later.
+/// Returns the first problem. An unreachable syslog is transient, because it may start later.
 pub(super) fn check(config: &Config) -> Result<(), StartupProblem> {
     let ops = &config.ops;
     let help_desk = ops.help_desk_group.as_ref();

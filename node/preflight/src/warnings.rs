@@ -8,7 +8,7 @@ use castor_config::{Config, LoadedConfig};
 
 use super::audit_path;
 
-/// Settings that work but should be changed; one line each.
+/// Returns one line for each setting that works but should be changed.
 pub fn warnings(loaded: &LoadedConfig) -> Vec<String> {
     let config = &loaded.config;
     let cluster = &config.cluster;
@@ -79,7 +79,7 @@ fn weak_hash_warnings(config: &Config) -> impl Iterator<Item = String> {
     weak.map(|source| format!("authn.sql ({}): allow_weak_hashes: anyone who reads the table can recover most passwords; move to bcrypt or Argon2", source.name))
 }
 
-/// Warns if people of a directory cannot be told by mail what happens to their second factors.
+/// Warns if a directory's users cannot be notified of MFA changes by email.
 fn missing_mail_warning(config: &Config) -> Option<String> {
     let mail_attribute = &config.mail.attribute;
     let is_mail = |attribute: &String| {
@@ -100,8 +100,8 @@ fn missing_mail_warning(config: &Config) -> Option<String> {
     ))
 }
 
-/// Warns if all failed sign-ins would count against the address of the proxy: only a proxy on this machine can reach
-/// the listener, and `http.trusted_proxies` does not trust it. A proxy on a Unix socket is always trusted.
+/// Warns if all failed logins would be attributed to the proxy's address: the listener is local,
+/// and `http.trusted_proxies` is empty. A proxy on a Unix socket is always trusted.
 fn untrusted_proxy_warning(config: &Config) -> Option<String> {
     let http = &config.http;
     let by_proxy = matches!(http.listen, ListenAddress::Tcp(_)) && http.listen.is_local();
@@ -127,7 +127,7 @@ fn permissions_warning(key: &str, path: &Path) -> Option<String> {
     let is_owner = metadata.uid() == user.as_raw() && !is_group_access;
     let allowed = if is_owner { 0o700 } else { 0o740 };
     (mode & !allowed != 0).then(|| {
-        // Root's file at 0600 would keep a service of another user from starting.
+        // With mode 0600, a file owned by root would keep an unprivileged service from starting.
         let remedy = if is_owner && user.is_root() {
             "give it to the service's group and run chmod 0640 on it (chmod 0600 if the service runs as root)".to_owned()
         } else {
@@ -142,7 +142,7 @@ fn permissions_warning(key: &str, path: &Path) -> Option<String> {
     })
 }
 
-/// The folder of the audit file if it does not exist yet: a service manager may create it.
+/// Returns the audit file's folder if it does not exist yet. A service manager may create it.
 pub(super) fn missing_audit_folder(config: &Config) -> Option<&Path> {
     let folder = audit_path(config)?.parent()?;
     (!folder.as_os_str().is_empty() && !folder.exists()).then_some(folder)
