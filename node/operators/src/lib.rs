@@ -1,10 +1,10 @@
-//! What operators, the help desk and everybody with an account see and change: pages, and endpoints for programs.
+//! Administration and self-service: pages and APIs for operators, the help desk and users.
 //!
-//! - [`account`]: everybody's own page
-//! - [`actuator`]: the actuator endpoints of Apereo CAS, in their shape
-//! - [`admin`]: drain, sessions and keys, on the administration socket
-//! - [`console`]: the pages for operators
-//! - `site`: what the console and that page share
+//! - [`account`]: the self-service account page
+//! - [`actuator`]: endpoints compatible with the actuator of Apereo CAS
+//! - [`admin`]: the admin API on the administration socket
+//! - [`console`]: the web console for operators
+//! - `site`: code shared by the console and the account page
 
 pub mod account;
 pub mod actuator;

@@ -1,4 +1,4 @@
-//! Renames and removes apps and keys.
+//! Renames and removes TOTP authenticators and security keys.
 
 use axum::response::Response;
 
@@ -29,11 +29,10 @@ pub(super) async fn rename(request: SignedInRequest) -> Response {
     }
 }
 
-/// Why an app or key stays.
 enum RemoveAuthenticatorError {
-    /// There is none with this id; it may be that of somebody else.
+    /// The user has no authenticator with this id. It may belong to another user.
     NotFound,
-    /// Something demands it.
+    /// An MFA requirement needs the authenticator with this name.
     Required(String),
 }
 
@@ -56,7 +55,7 @@ pub(super) async fn remove(request: SignedInRequest) -> Response {
         if after.is_empty() {
             record.recovery.clear();
         }
-        // Whoever has lost a phone may have lost what was remembered with it.
+        // A user who has lost a phone may also have lost a browser that was trusted with it.
         record.browsers.clear();
         Ok((factor, name))
     };

@@ -1,4 +1,4 @@
-//! Shows what applications may learn, and takes it back; and of which the person was told, and forgets that.
+//! Lists and revokes a user's consents and acknowledged attribute release notices.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use castor_web::pages::attribute_label_key;
 pub(super) const REVOKE_PATH: &str = "/take-back";
 
 impl SignedInRequest {
-    /// The applications that the person has allowed to learn something, or was told of; the latest first.
+    /// Returns the services for which the user has given consent or seen a notice, latest first.
     pub(super) async fn consent_rows(&self) -> Vec<Value> {
         let sso = &self.site.sso;
         let Some(consents) = &sso.consents else {
@@ -26,7 +26,7 @@ impl SignedInRequest {
         let row = |consent: &ServiceConsent| {
             let context = self.context();
             let names = consent.attributes.iter();
-            // Several attributes may have one name.
+            // Several attributes may share a label.
             let names: BTreeSet<String> = names
                 .map(|name| context.message(attribute_label_key(name)))
                 .collect();
@@ -42,7 +42,7 @@ impl SignedInRequest {
         granted.iter().rev().map(row).collect()
     }
 
-    /// What the definition or the metadata calls an application; without them, what it calls itself.
+    /// Returns the display name from the definition or the metadata, or else the id.
     pub(super) fn service_name(&self, service_id: &str) -> String {
         if let Some(entity_id) = strip_notice_prefix(service_id) {
             let name = self.context().notice_display_name(entity_id);
@@ -53,7 +53,8 @@ impl SignedInRequest {
     }
 }
 
-/// `POST /account/take-back`: the application `application` may learn nothing more, or its notice is shown again.
+/// `POST /account/take-back`: revokes the consent for the service in the field `application`, or
+/// resets its notice.
 pub(super) async fn revoke(request: SignedInRequest) -> Response {
     let sso = &request.site.sso;
     let (user, service_id) = (request.user_name(), request.form_field("application"));

@@ -1,4 +1,4 @@
-//! Forgets remembered browsers, and ends sessions elsewhere.
+//! Forgets trusted browsers, and ends the user's other sessions.
 
 use axum::response::Response;
 
@@ -7,12 +7,10 @@ use crate::admin::{MAX_SESSION_LIMIT, SessionFilter};
 use castor_ops::audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 
-/// Forgets one browser, or all.
 pub(super) const FORGET_BROWSERS_PATH: &str = "/forget";
-/// Ends one session, or all others.
 pub(super) const END_SESSIONS_PATH: &str = "/end";
 
-/// `POST /account/forget`: forgets the browser `browser`; without one, all.
+/// `POST /account/forget`: forgets the browser in the field `browser`, or all if it is empty.
 pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
     let factors = match request.factors() {
         Ok(factors) => factors,
@@ -47,7 +45,8 @@ pub(super) async fn forget_browsers(request: SignedInRequest) -> Response {
     }
 }
 
-/// `POST /account/end`: ends the session `session`; without one, all but this one.
+/// `POST /account/end`: ends the session in the field `session`, or all other sessions if it is
+/// empty.
 pub(super) async fn end_sessions(request: SignedInRequest) -> Response {
     let selected = Some(request.form_field("session")).filter(|selected| !selected.is_empty());
     let filter = SessionFilter {

@@ -1,7 +1,7 @@
-//! Adds apps and security keys.
+//! Enrolls TOTP authenticators and security keys.
 //!
-//! No node keeps what the answer has to fit: the page carries it, sealed for this session. A form that is sent twice registers
-//! the same thing, so it does no harm.
+//! Nodes keep no enrollment state: the page carries it, sealed for the session. Submitting the form
+//! twice registers the same authenticator, so it is harmless.
 
 use axum::response::Response;
 use castor_proto::seal::KeyPurpose;
@@ -25,16 +25,16 @@ use castor_web::pages::ErrorPageKind;
 use castor_web::paths::LOGIN;
 use castor_web::{client_ip, form, messages};
 
-/// The end of the place that registers a thing.
+/// The path suffix of the route that completes an enrollment.
 pub(super) const CONFIRM_SUFFIX: &str = "-confirm";
 
 impl SignedInRequest {
-    /// What somebody has who can add a thing from here; the refusal is the answer.
+    /// Checks that this request may enroll `factor`, and returns the user's MFA record.
     fn check_can_enroll(&self, factor: Factor) -> Result<MfaRecord, Box<Response>> {
         let record = self.mfa_record()?;
         let context = self.context();
         if !record.is_protected() && context.has_duo() {
-            // *Security*: a first factor that is set up with the password alone would get round Duo.
+            // *Security*: enrolling a first factor with only the password would bypass Duo.
             if !self.session.tgt.principal.login.has_verified_factor() {
                 let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
                 let duo = Factor::Duo.id();
@@ -50,12 +50,13 @@ impl SignedInRequest {
         Ok(record)
     }
 
-    /// Whether the factors under the name of the person are theirs. Whoever has some has shown one to come in.
+    /// Returns whether the record under the user's name belongs to this user. If it has factors,
+    /// the user has already verified one to open the page.
     async fn owns_record(&self, record: &MfaRecord) -> bool {
         record.is_protected() || self.context().owns_mfa_record(&self.session).await
     }
 
-    /// The page that adds a thing, and why the last answer was refused.
+    /// Renders the enrollment page, with the error of the previous attempt if there was one.
     fn render_enrollment(
         &self,
         factor: Factor,
@@ -104,7 +105,7 @@ impl SignedInRequest {
         self.render_with_status(status, &format!("{slug}.html"), page)
     }
 
-    /// The name that the user typed for an app or key, or else a word for it in the user's language.
+    /// Returns the name that the user entered, or a default in the user's language.
     fn new_authenticator_name(&self, factor: Factor, seed: &ChallengeSeed) -> String {
         let key = match seed.is_passkey {
             true => "key_passkey_unnamed".to_owned(),
@@ -117,7 +118,8 @@ impl SignedInRequest {
         sanitize_name(self.form_field("name"), messages::text(catalog, &key))
     }
 
-    /// A value for a hidden field. It is sealed for this session, so it proves that its owner could add a thing.
+    /// Seals a value for a hidden field. It is bound to the session, so it proves that the session
+    /// was allowed to enroll.
     fn seal_for_session(&self, factor: Factor, value: &[u8]) -> Option<String> {
         let key = self.session.key();
         let mut plaintext = Zeroizing::new(Vec::with_capacity(key.0.len() + value.len()));
@@ -130,7 +132,7 @@ impl SignedInRequest {
         Some(sealed.ok()?.to_text())
     }
 
-    /// The value of the field `sealed`; `None` if it is of another session.
+    /// Opens the field `sealed`. Returns `None` if it is invalid or belongs to another session.
     fn open_enrollment_state(&self, factor: Factor) -> Option<ChallengeSeed> {
         let ring = self.site.sso.replica.keyring();
         let sealed = SealedValue::from_text(self.form_field("sealed")).ok()?;
@@ -143,7 +145,8 @@ impl SignedInRequest {
     }
 }
 
-/// `POST /account/app`, `POST /account/key`: shows what the app needs, or asks the browser for a key.
+/// `POST /account/app`, `POST /account/key`: shows the TOTP secret, or starts a WebAuthn
+/// registration.
 pub(super) async fn begin(request: SignedInRequest, factor: Factor) -> Response {
     match request.check_can_enroll(factor) {
         Ok(record) if !request.owns_record(&record).await => {
@@ -162,7 +165,8 @@ pub(super) async fn begin(request: SignedInRequest, factor: Factor) -> Response 
     }
 }
 
-/// `POST /account/app-confirm`, `POST /account/key-confirm`: registers it, if the answer is right.
+/// `POST /account/app-confirm`, `POST /account/key-confirm`: verifies the response and registers
+/// the authenticator.
 pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Response {
     let (factors, record) = match (request.factors(), request.mfa_record()) {
         (Ok(factors), Ok(record)) => (factors, record),
@@ -245,7 +249,7 @@ impl SignedInRequest {
         }
     }
 
-    /// Records a new thing, and tells its owner.
+    /// Audits the enrollment and notifies the user.
     fn finish_enrollment(
         &self,
         factors: &MfaManager,

@@ -1,19 +1,20 @@
-//! Everybody's own page, at `/account`: apps that show codes, security keys, recovery codes, remembered browsers, sessions, and what
-//! applications may learn.
+//! The self-service page at `/account`, where users manage their second factors, trusted browsers,
+//! sessions and consents.
 //!
 //! | file | subject |
 //! |---|---|
-//! | `page` | what the page shows |
-//! | [`enroll`] | adds apps and security keys |
-//! | [`authenticators`] | renames and removes them |
-//! | [`passkeys`] | lets keys work without a password |
-//! | [`requirements`] | which of them something demands |
-//! | [`recovery_codes`] | makes recovery codes |
-//! | [`consents`] | what applications may learn, and takes it back |
-//! | [`devices`] | forgets browsers, and ends sessions elsewhere |
+//! | `page` | renders the page |
+//! | `enroll` | enrolls TOTP authenticators and security keys |
+//! | `authenticators` | renames and removes them |
+//! | `passkeys` | enables passwordless login for a key |
+//! | `requirements` | finds the factors that a user must keep |
+//! | `recovery_codes` | generates recovery codes |
+//! | `consents` | lists and revokes consents |
+//! | `devices` | forgets trusted browsers, and ends other sessions |
 //!
-//! Whoever has a second factor needs it to come in. For a change it must have been shown a moment ago; without a factor, the
-//! password typed. Forms go to a place right below the page.
+//! A user who has a second factor must present it to open the page. A change requires that the
+//! factor was verified recently, or the password if there is no factor. Forms are posted to paths
+//! directly below the page.
 
 mod authenticators;
 mod consents;
@@ -48,11 +49,11 @@ use castor_web::WebError;
 use castor_web::pages::ErrorPageKind;
 use castor_web::routing::{get, post};
 
-/// A request that was let in.
+/// An authenticated request to the account page.
 type SignedInRequest = signed_in_request::SignedInRequest<AccountSite>;
 
-/// How old the sign-in may be when somebody types the first code of an app or touches a key, in milliseconds. They began within
-/// [`MAX_LOGIN_AGE_MS`], but may have to install the app or to find the key first.
+/// The maximum age of the login when a user confirms an enrollment. The enrollment began within
+/// [`MAX_LOGIN_AGE_MS`], but the user may have to install an app or find the key first.
 const ENROLLMENT_WINDOW_MS: u64 = 20 * 60_000;
 
 const TEMPLATES: TemplateSources = &[
@@ -75,10 +76,10 @@ pub struct AccountSite {
 }
 
 impl AccountSite {
-    /// Puts the parts together.
+    /// Creates the account page.
     ///
     /// # Errors
-    /// A built-in template or text is wrong, which the tests rule out.
+    /// Fails if a built-in template or message is invalid, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
         let factor_templates =
             Factor::BUILT_IN.map(|factor| kinds::for_factor(factor).account_templates());
@@ -91,7 +92,7 @@ impl AccountSite {
         })
     }
 
-    /// The routes, for the listener of browsers.
+    /// Returns the routes for the public listener.
     pub fn router(&self) -> Router {
         let mut router = Router::new();
         for factor in Factor::BUILT_IN {
@@ -188,7 +189,8 @@ impl Site for AccountSite {
             false => MAX_LOGIN_AGE_MS,
         };
         if tgt.principal.login.bypass_code_expiry().is_some() {
-            // *Security*: who sets up a factor with it could go on after its end.
+            // *Security*: a factor enrolled with a bypass code would grant access after the code
+            // expires.
             return Err(Box::new(
                 request.refuse("pass", tgt.principal.name.as_str()),
             ));
@@ -219,31 +221,31 @@ impl SignedInRequest {
         &self.session.tgt.principal.name
     }
 
-    /// The factors of everybody; the refusal is the answer.
+    /// Returns the MFA store, or an error response.
     fn factors(&self) -> Result<&MfaManager, Box<Response>> {
         let factors = self.site.sso.factors.as_ref();
         factors.ok_or_else(|| Box::new(self.context().error(ErrorPageKind::NotReady)))
     }
 
-    /// What the person has registered; the refusal is the answer.
+    /// Returns the user's MFA record, or an error response.
     fn mfa_record(&self) -> Result<MfaRecord, Box<Response>> {
         let record = self.factors()?.load_record(self.user_name());
         record.map_err(|error| Box::new(self.admin_error_page(&error.into())))
     }
 
-    /// A field of the form. One that is missing or repeated is empty.
+    /// Returns a form field, or an empty string if it is missing or repeated.
     fn form_field(&self, name: &'static str) -> &str {
         self.form.single(name).ok().flatten().unwrap_or_default()
     }
 
-    /// Tells the person by mail. `event` is the same when a form is sent twice.
+    /// Notifies the user by mail. `event` must be the same if a form is submitted twice.
     fn notify_user(&self, notification: MfaEvent, event: &str) {
         let user = &self.session.tgt.principal;
         let context = self.context();
         context.notify_user((&user.name, &user.attributes), notification, event);
     }
 
-    /// The answer to a change that could not be stored.
+    /// Logs that a change could not be stored, and builds the response.
     fn save_failed(&self, error: &castor_cluster::documents::DocumentChangeError) -> Response {
         tracing::warn!(%error, "a change of second factors was not saved");
         self.flash_error("", "account_not_saved", &[])

@@ -1,4 +1,4 @@
-//! The page itself.
+//! Renders the account page.
 
 use axum::response::Response;
 use minijinja::{Value, context};
@@ -13,9 +13,8 @@ use castor_sso::factors::{MfaRecord, TrustedBrowser};
 use castor_user::User;
 use castor_web::agent;
 
-/// Most sessions that are shown, the last used first.
 const MAX_LISTED_SESSIONS: usize = 20;
-/// With fewer recovery codes it is time for a new set.
+/// With fewer recovery codes, the page suggests a new set.
 const LOW_RECOVERY_CODES: usize = 4;
 
 /// `GET /account`
@@ -72,14 +71,14 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             passkeys,
             demands => requirements.iter().map(requirement_row).collect::<Vec<_>>(),
             frozen => !factors.is_writable(),
-            // What most people choose comes first.
+            // The most popular factor comes first.
             kinds => Factor::BUILT_IN.iter().rev().map(|factor| factor_section(&request, &record, &requirements, *factor)).collect::<Vec<_>>(),
             ..record_context(&request, &record),
         },
     )
 }
 
-/// What people call the other provider at which somebody has signed in.
+/// Returns the display name of the external IdP at which the user logged in.
 fn provider_title(request: &SignedInRequest, user: &User) -> Option<String> {
     let name = user.login.provider()?;
     let provider = request.site.sso.upstreams.find(name);
@@ -89,7 +88,7 @@ fn provider_title(request: &SignedInRequest, user: &User) -> Option<String> {
     ))
 }
 
-/// The things of a kind that somebody has, and what they can do with them.
+/// Builds the template context for the user's authenticators of one kind.
 fn factor_section(
     request: &SignedInRequest,
     record: &MfaRecord,

@@ -1,4 +1,4 @@
-//! Passkeys on the account page: who can make one, and which keys work without a password.
+//! Passkeys on the account page: who may create one, and which keys work without a password.
 
 use axum::response::Response;
 use minijinja::{Value, context};
@@ -22,15 +22,16 @@ impl SignedInRequest {
         self.context().allows_passkey(&self.session.tgt.principal)
     }
 
-    /// Whether the person can make a passkey at this computer.
+    /// Returns whether the user may create a passkey on this computer.
     pub(super) fn may_create_passkey(&self) -> bool {
         self.may_use_passkeys() && !self.context().is_on_shared_computer()
     }
 
-    /// What the page says about passkeys; `None` where the person may use none.
+    /// Builds the template context for passkeys, or returns `None` if the user may not use them.
     pub(super) async fn passkey_context(&self, record: &MfaRecord) -> Option<Value> {
         let factors = self.factors().ok().filter(|_| self.may_use_passkeys())?;
-        // Password managers delete what the list lacks, so it must not be that of a node that lags.
+        // Password managers delete passkeys that are missing from the list, so it must not come
+        // from a lagging node.
         let quorum_record = match self.head.uri.query() {
             Some(REMOVED_QUERY) => factors.load_from_quorum(self.user_name()).await.ok(),
             _ => None,
@@ -43,7 +44,8 @@ impl SignedInRequest {
     }
 }
 
-/// Notes whose passkeys a record has; false if that cannot be known, or is somebody else.
+/// Binds an unowned record to the account. Returns false if the account id is unknown or the record
+/// has another owner.
 pub(super) fn bind_owner(record: &mut MfaRecord, identity: &AccountId) -> bool {
     if record.owner.is_empty() {
         record.owner = identity.id().unwrap_or_default().to_owned();
@@ -51,7 +53,7 @@ pub(super) fn bind_owner(record: &mut MfaRecord, identity: &AccountId) -> bool {
     identity.matches(&record.owner)
 }
 
-/// `POST /account/alone`: lets a key sign in without a password, or takes that back.
+/// `POST /account/alone`: enables or disables passwordless login for a key.
 pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
     let factors = match request.factors() {
         Ok(factors) => factors,
@@ -65,7 +67,8 @@ pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
     if enable && !request.may_create_passkey() {
         return request.flash_error("", "account_passkey_off", &[]);
     }
-    // A second factor is worth nothing without the password, so only that can make more of it.
+    // A second factor is useless without the password, so promoting it to a passkey requires the
+    // password.
     if enable && request.session.tgt.principal.login.is_passkey() {
         let (prefix, service) = (context.sso.prefix(), encode(ACCOUNT.service));
         return context.redirect(&format!(

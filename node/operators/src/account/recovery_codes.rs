@@ -1,4 +1,4 @@
-//! Makes recovery codes.
+//! Generates recovery codes.
 
 use axum::response::Response;
 use castor_factors::recovery::RecoveryCode;
@@ -9,10 +9,10 @@ use castor_ops::audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 use castor_sso::mail::MfaEvent;
 
-/// Makes a set in place of the present one.
 pub(super) const GENERATE_PATH: &str = "/codes";
 
-/// `POST /account/codes`: shows the codes in its answer, and never again.
+/// `POST /account/codes`: replaces the user's recovery codes. The new codes are shown only in this
+/// response.
 pub(super) async fn generate(request: SignedInRequest) -> Response {
     let factors = match request.factors() {
         Ok(factors) => factors,
@@ -22,11 +22,11 @@ pub(super) async fn generate(request: SignedInRequest) -> Response {
     let key = factors.recovery_key(request.user_name());
     let expected_version = request.form_field("seen");
     let replace = |record: &mut MfaRecord| {
-        // They count only beside another factor.
+        // Recovery codes are valid only in addition to another factor.
         if record.factors().is_empty() {
             return Err("account_codes_alone");
         }
-        // Whoever loads the page with the codes again keeps them.
+        // Reloading the page must not invalidate the codes that it has shown.
         if !expected_version.is_empty() && expected_version != record.fingerprint() {
             return Err("account_codes_before");
         }

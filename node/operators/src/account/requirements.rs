@@ -1,4 +1,4 @@
-//! What demands second factors of somebody, and which of theirs they cannot do without.
+//! Determines which second factors a user is required to have, and therefore cannot remove.
 
 use super::SignedInRequest;
 use castor_services::access::AccessDecision;
@@ -6,16 +6,17 @@ use castor_services::definition::DefinitionStatus;
 use castor_services::factors::Factor;
 use castor_services::rules::is_listed_or_wildcard;
 
-/// A demand for a second factor.
+/// A rule that requires a second factor.
 pub(super) struct FactorRequirement {
-    /// The name of the application that demands it; `None` for the configuration, which does so for every application.
+    /// The name of the service that has the rule, or `None` if the configuration requires MFA for
+    /// all services.
     pub(super) service: Option<String>,
     /// Any of these is enough.
     pub(super) accepted: Vec<Factor>,
 }
 
 impl FactorRequirement {
-    /// The factor that alone is enough, if no other one is.
+    /// Returns the accepted factor if there is exactly one.
     pub(super) fn sole_factor(&self) -> Option<Factor> {
         let factors = Factor::BUILT_IN.into_iter();
         let mut accepted = factors.filter(|factor| self.accepted.contains(factor));
@@ -28,13 +29,13 @@ impl FactorRequirement {
 }
 
 impl SignedInRequest {
-    /// What demands second factors of the person: for each choice of factors the first that does. An application counts if the
-    /// person may use it.
+    /// Returns the first requirement for each distinct set of accepted factors. Services that the
+    /// user may not access are ignored.
     pub(super) fn factor_requirements(&self) -> Vec<FactorRequirement> {
         let tgt = &self.session.tgt;
         let sso = &self.site.sso;
         let mut requirements = Vec::new();
-        // Nobody needs a factor of their own where Duo does as well.
+        // A user needs no built-in factor where Duo is accepted.
         let has_duo = self.context().has_duo();
         if !has_duo
             && is_listed_or_wildcard(&sso.config.load().factors.demanded_of, &tgt.principal)
@@ -76,8 +77,10 @@ impl SignedInRequest {
     }
 }
 
-/// Whether something demands what somebody gives up who had factors of some kinds, and keeps those of others. Whoever has none
-/// left could set up the next one with the password alone, so the last one stays even if it was of no use for a demand.
+/// Returns whether a requirement forbids reducing a user's factors from `before` to `after`.
+///
+/// A user without factors could enroll one with only the password, so the last factor must stay
+/// even if it does not meet the requirement.
 pub(super) fn is_removal_blocked(
     requirements: &[FactorRequirement],
     before: &[Factor],

@@ -1,4 +1,4 @@
-//! `/auditevents`: the newest audit events of this node, as Spring Boot shows events.
+//! `/auditevents`: the recent audit events of this node, in Spring Boot's format.
 
 use axum::Json;
 use axum::extract::{Extension, State};

@@ -15,9 +15,8 @@ use crate::admin::Actor;
 use castor_ops::audit::AuditAction;
 use castor_services::pattern::{MatchMode, Pattern, UndecidableMatchError};
 
-/// Longest interval, in days; the node keeps no older events.
+/// The node keeps no older events.
 const MAX_INTERVAL_DAYS: i64 = 366;
-/// Longest text of an interval, in bytes.
 const MAX_INTERVAL_BYTES: usize = 64;
 
 /// Selects events; an event must match every given field.
@@ -31,7 +30,7 @@ pub(super) struct AuditLogQuery {
     resource_operated_upon: Option<String>,
 }
 
-/// `GET /auditLog`: all events that are kept.
+/// `GET /auditLog`: all buffered events.
 pub(super) async fn list(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
@@ -82,7 +81,7 @@ async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) 
     actuator
         .admin
         .audit_action(actor, AuditAction::AuditListed, criteria);
-    // A pattern from a client may run for long, so it does not run on a thread that serves requests.
+    // A client's pattern may be slow, so it must not run on a request thread.
     let scan = move |_: &_| {
         let recent = buffered
             .iter()
@@ -125,12 +124,12 @@ impl AuditLogQuery {
     }
 }
 
-/// A parsed search.
+/// A compiled query.
 struct AuditLogFilter {
     since: Option<Timestamp>,
     /// Keys of an audit event, and the pattern that the whole value must match.
     patterns: Vec<(&'static str, Pattern)>,
-    /// What may stand for the principal in place of a name that no source knows.
+    /// The masks that may replace the principal in events if no account source knows the name.
     masks: BTreeSet<String>,
 }
 
@@ -172,8 +171,8 @@ impl AuditLogFilter {
         })
     }
 
-    /// Whether an event matches. A pattern that takes too long ends the whole search, because each further event could
-    /// take as long.
+    /// Returns whether an event matches. A pattern that takes too long aborts the search, because
+    /// each further event could take as long.
     fn matches(&self, event: &Value) -> Result<bool, UndecidableMatchError> {
         for (key, pattern) in &self.patterns {
             let value = event[*key].as_str().unwrap_or_default();
@@ -186,7 +185,7 @@ impl AuditLogFilter {
     }
 }
 
-/// The start of an interval such as `PT1H` or `P1D` that ends `now`.
+/// Returns the start of an interval such as `PT1H` or `P1D` that ends at `now`.
 fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let invalid = || {
         format!(
@@ -194,7 +193,7 @@ fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, String>
              {MAX_INTERVAL_DAYS} days"
         )
     };
-    // The parser would also accept a number without a unit, so this demands the `P`.
+    // The parser would also accept a number without a unit, so require the `P`.
     if text.len() > MAX_INTERVAL_BYTES || !text.starts_with(['P', 'p']) {
         return Err(invalid());
     }
@@ -208,7 +207,7 @@ fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, String>
     now.checked_sub(length).map_err(|_| invalid())
 }
 
-/// An event in Apereo's shape, with the address under both the older and the newer key.
+/// Converts an event to Apereo's format, with the addresses under both the old and the new keys.
 fn to_apereo_event(event: &Value) -> Value {
     json!({
         "principal": event["who"],

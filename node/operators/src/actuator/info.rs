@@ -1,4 +1,4 @@
-//! `GET /info`: which program and version run here.
+//! `GET /info`: the name and version of the server.
 
 use axum::Json;
 use axum::extract::State;

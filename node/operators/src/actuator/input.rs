@@ -1,4 +1,5 @@
-//! Parses what operators send (queries, forms and JSON), or refuses it with a message that says what to do.
+//! Extractors for query strings, forms and JSON bodies. Their rejections explain how to correct the
+//! request.
 
 use axum::extract::rejection::{FormRejection, JsonRejection};
 use axum::extract::{Form, FromRequest, FromRequestParts, Query, Request};
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::admin::{MAX_SESSION_LIMIT, error_response};
 
-/// Rows in one answer when the request does not set `count`.
+/// The page size if the request has no `count`.
 const DEFAULT_COUNT: usize = 100;
 
 /// A parsed query string.
@@ -27,7 +28,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for ParsedQuery<T>
     }
 }
 
-/// A parsed body: JSON if the content type says so, otherwise a form.
+/// A body that is parsed as JSON or as a form, depending on its content type.
 pub(super) struct JsonOrForm<T>(pub(super) T);
 
 impl<T, S> FromRequest<S> for JsonOrForm<T>
@@ -68,17 +69,15 @@ fn body_rejection(status: StatusCode, message: String) -> Response {
     }
 }
 
-/// Answers 400 with a message that says what to do.
 pub(super) fn bad_request(message: impl Into<String>) -> Response {
     error_response(StatusCode::BAD_REQUEST, message)
 }
 
-/// The text of a parameter, unless it is empty.
 pub(super) fn non_empty(text: Option<&String>) -> Option<&str> {
     text.map(String::as_str).filter(|text| !text.is_empty())
 }
 
-/// A range of the rows.
+/// The rows of one page of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PageRange {
     pub(super) from: usize,
@@ -86,7 +85,7 @@ pub(super) struct PageRange {
 }
 
 impl PageRange {
-    /// Parses `from` and `count`; `all` is the count if none is given.
+    /// Parses `from` and `count`. `default` applies if `count` is missing.
     pub(super) fn parse_with_default(
         from: Option<&String>,
         count: Option<&String>,
@@ -116,7 +115,7 @@ impl PageRange {
         }
     }
 
-    /// Like [`Self::parse_with_default`], with the default count.
+    /// Parses `from` and `count`, with the default page size.
     pub(super) fn parse(
         from: Option<&String>,
         count: Option<&String>,
@@ -124,7 +123,7 @@ impl PageRange {
         Self::parse_with_default(from, count, DEFAULT_COUNT)
     }
 
-    /// The index after the last row.
+    /// Returns the index after the last row.
     pub(super) fn end(self) -> usize {
         self.from + self.count
     }

@@ -45,7 +45,8 @@ pub(super) async fn links(State(actuator): State<Actuator>, headers: HeaderMap) 
     Json(json!({ "_links": links }))
 }
 
-/// The address that the client used; only a path if its `Host` header is not a plain address.
+/// Returns the URL that the client used, or only its path if the `Host` header is not a plain host
+/// and port.
 fn base_url(headers: &HeaderMap, prefix: &str) -> String {
     let host = headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).filter(|host| {

@@ -1,5 +1,5 @@
-//! `/loggers`: the log levels, in Spring Boot's shape. A level that is set here applies to this node until it stops or
-//! `log.level` changes.
+//! `/loggers`: the log levels, in Spring Boot's format. A level that is set here applies to this
+//! node until it stops or `log.level` changes.
 
 use axum::Json;
 use axum::extract::{Extension, Path, State};
@@ -18,7 +18,7 @@ use castor_ops::logging::Logging;
 /// Spring's name for the level of every logger that has none of its own.
 const ROOT: &str = "ROOT";
 
-/// The new level; absent or null to go back to the configured one.
+/// A missing or null level restores the configured one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct SetLevelRequest {

@@ -1,23 +1,25 @@
-//! The actuator endpoints of Apereo CAS and Spring Boot, in their shape, for existing dashboards and scripts. They are
-//! below `{http.prefix}/actuator` on the operations listener and on the administration socket.
+//! Endpoints compatible with the actuator of Apereo CAS and Spring Boot, for existing dashboards
+//! and scripts. They are served below `{http.prefix}/actuator` on the operations listener and on
+//! the administration socket.
 //!
-//! | endpoint | file | who may use it |
+//! | endpoint | file | access |
 //! |---|---|---|
-//! | `/` | [`links`] | everybody who may ask the listener |
-//! | `/health`, `/health/{component}` | [`health`] | everybody |
-//! | `/info` | [`info`] | everybody |
-//! | `/prometheus` | here | everybody |
-//! | `/statistics` | [`statistics`] | everybody |
-//! | `/ssoSessions` | [`sso_sessions`] | the socket or the token |
-//! | `/ticketRegistry` | [`ticket_registry`] | the socket or the token |
-//! | `/registeredServices` | [`registered_services`] | the socket or the token |
-//! | `/auditLog`, `/auditevents` | [`audit_log`], [`audit_events`] | the socket or the token |
-//! | `/releaseAttributes` | [`release_attributes`] | the socket or the token |
-//! | `/loggers` | [`loggers`] | the socket or the token |
-//! | `/throttles` | in the module `admin` | the socket or the token |
+//! | `/` | [`links`] | open |
+//! | `/health`, `/health/{component}` | [`health`] | open |
+//! | `/info` | [`info`] | open |
+//! | `/prometheus` | here | open |
+//! | `/statistics` | [`statistics`] | open |
+//! | `/ssoSessions` | [`sso_sessions`] | socket or token |
+//! | `/ticketRegistry` | [`ticket_registry`] | socket or token |
+//! | `/registeredServices` | [`registered_services`] | socket or token |
+//! | `/auditLog`, `/auditevents` | [`audit_log`], [`audit_events`] | socket or token |
+//! | `/releaseAttributes` | [`release_attributes`] | socket or token |
+//! | `/loggers` | [`loggers`] | socket or token |
+//! | `/throttles` | in the module `admin` | socket or token |
 //!
-//! The endpoints for everybody show no personal data and change nothing. The audit record has every use of the rest
-//! with its actor; the module `admin` does their work.
+//! Any client that the listener admits may use the open endpoints, which are read-only and show no
+//! personal data. The others delegate to the module `admin`, and their use is audited with the
+//! actor.
 
 mod audit_events;
 mod audit_log;
@@ -49,7 +51,7 @@ use castor_ops::metrics::Metrics;
 use castor_sso::sign_in::Sso;
 use castor_util::clock;
 
-/// What the endpoints work with.
+/// The shared state of the endpoints.
 #[derive(Clone, Debug)]
 pub struct Actuator(Arc<ActuatorInner>);
 
@@ -59,18 +61,18 @@ struct ActuatorInner {
     started: Instant,
 }
 
-/// What [`Actuator`] is made of.
+/// The dependencies of [`Actuator`].
 #[derive(Debug)]
 pub struct ActuatorParts {
-    /// Works on sessions and records who asked.
+    /// Performs and audits operations on sessions.
     pub admin: Admin,
     /// Service definitions, sources of users, and attribute release.
     pub sso: Arc<Sso>,
-    /// The replica.
+    /// The handle of the ticket replica.
     pub handle: ReplicationHandle,
-    /// Whether this node serves.
+    /// The readiness of this node.
     pub health: Health,
-    /// Every metric.
+    /// The metrics registry.
     pub metrics: Metrics,
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
@@ -85,18 +87,18 @@ impl std::ops::Deref for Actuator {
 }
 
 impl Actuator {
-    /// Puts the parts together; the uptime of the node starts here.
+    /// Creates the actuator. The node's uptime is measured from this call.
     pub fn new(parts: ActuatorParts) -> Self {
         let started = clock::monotonic();
         Self(Arc::new(ActuatorInner { parts, started }))
     }
 
-    /// Seconds since the node started.
     fn uptime_secs(&self) -> u64 {
         self.0.started.elapsed().as_secs()
     }
 
-    /// The router of all endpoints. Those that show personal data or change something require `access`.
+    /// Returns the router of all endpoints. Those that show personal data or change state require
+    /// `access`.
     pub fn router(&self, access: AdminAccess) -> Router {
         let full_path = |path: &str| format!("{}/actuator{path}", self.sso.prefix());
         let public = Router::new()

@@ -1,4 +1,5 @@
-//! `/registeredServices`: the service definitions in force, as they are in their files. They cannot be changed here.
+//! `/registeredServices`: a read-only view of the active service definitions, as they are written
+//! in their files.
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -36,7 +37,7 @@ pub(super) async fn show(State(actuator): State<Actuator>, Path(id): Path<String
     }
 }
 
-/// Answers each request that would change a definition.
+/// Rejects any request that would change a definition.
 pub(super) async fn reject_write() -> Response {
     let message = "this endpoint is read-only: use `castor services put`, the console, or the files in services.folder";
     let mut response = error_response(StatusCode::METHOD_NOT_ALLOWED, message);

@@ -1,7 +1,8 @@
-//! `/releaseAttributes`: the attributes that an application would get about a person at a validation.
+//! `/releaseAttributes`: previews the attributes that a service would receive about a user at
+//! ticket validation.
 //!
-//! A password is checked as at a sign-in, under the same throttle. Without one the person is looked up, if the source of
-//! people allows that. No ticket is issued.
+//! A password is checked and throttled as in a login. Without one the user is looked up, if the
+//! account source allows that. No ticket is issued.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use castor_sso::gate;
 use castor_user::User;
 use castor_util::clock;
 
-/// The person and the application. Contains a password: do not print it.
+/// Contains a password, so it must not be logged.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReleasePreviewRequest {
@@ -113,7 +114,8 @@ async fn preview_release(
     ))
 }
 
-/// The person and the handler that knows them, or a word for the audit record and the answer.
+/// Authenticates or looks up the user. The error has a reason code for the audit log, and the
+/// response.
 async fn resolve_user(
     actuator: &Actuator,
     actor: &Actor,
@@ -241,7 +243,7 @@ fn render_preview(
     })
 }
 
-/// The answer to a validation right after a sign-in.
+/// Builds the outcome of a validation that directly follows a login.
 fn success_outcome(released: &ReleasedAttributes, now: u64) -> ValidationOutcome {
     let facts = released.authentication.then_some(AuthenticationFacts {
         long_term: false,

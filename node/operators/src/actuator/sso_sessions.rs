@@ -1,7 +1,7 @@
-//! `/ssoSessions`: lists and ends single sign-on sessions, in Apereo's shape.
+//! `/ssoSessions`: lists and ends SSO sessions, in Apereo's format.
 //!
-//! Sessions are named by handles, and attributes are shown without their values. The module `admin` does the work: a
-//! session ends on every node, and its applications get logout requests.
+//! Sessions are identified by handles, and attribute values are masked. The module `admin` does the
+//! work: a session ends on every node, and its services get logout requests.
 
 use std::collections::BTreeSet;
 
@@ -39,8 +39,8 @@ pub(super) struct SsoSessionQuery {
 }
 
 impl SsoSessionQuery {
-    /// Whether a type was given. `PROXIED` is refused: what Apereo calls a proxied session is a proxy-granting ticket
-    /// here.
+    /// Returns whether a type was given. `PROXIED` is refused: Apereo's proxied sessions are
+    /// proxy-granting tickets here.
     fn has_type(&self) -> Result<bool, Box<Response>> {
         match non_empty(self.kind.as_ref()).map(str::to_ascii_uppercase) {
             None => Ok(false),
@@ -83,7 +83,7 @@ pub(super) async fn list_for_user(
     json_response(list_matching(&actuator, &actor, &query).await)
 }
 
-/// `DELETE /ssoSessions`: ends the sessions of a person, or all sessions with `type=ALL`.
+/// `DELETE /ssoSessions`: ends the sessions of a user, or all sessions with `type=ALL`.
 pub(super) async fn end_many(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
@@ -252,7 +252,6 @@ async fn end_matching(
     Ok(Value::Object(body))
 }
 
-/// The result for each session, by handle.
 fn results_by_handle(ended: &TerminationResult) -> Map<String, Value> {
     let entry = |session: &crate::admin::EndedSession| {
         let logout_requests: Vec<Value> = (session.notified_services.iter())

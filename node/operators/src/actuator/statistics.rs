@@ -29,7 +29,7 @@ pub(super) async fn statistics(State(actuator): State<Actuator>) -> Json<Value> 
     }))
 }
 
-/// The size in the largest unit that gives at least 1, rounded down.
+/// Formats a size in the largest unit that gives at least 1, rounded down.
 fn format_size(bytes: u64) -> String {
     let units = ["KB", "MB", "GB", "TB", "PB", "EB"];
     let mut text = format!("{bytes} bytes");

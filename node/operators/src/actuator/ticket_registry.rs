@@ -29,7 +29,7 @@ pub(super) struct TicketRegistryQuery {
     /// Handle of the ticket.
     id: Option<String>,
     count: Option<String>,
-    /// A parameter of Apereo's; tickets are never shown raw.
+    /// Accepted for compatibility with Apereo. Tickets are never shown raw.
     decode: Option<String>,
 }
 
@@ -93,7 +93,7 @@ async fn find_tickets(
     Ok(actuator.admin.run_scan(scan).await?)
 }
 
-/// The requested kind of ticket, or a message that says what to do instead.
+/// Validates the query and returns the requested ticket kind.
 fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, &'static str> {
     if non_empty(query.decode.as_ref()).is_some_and(|decode| decode != "true") {
         return Err("tickets are never shown raw; leave decode out");
@@ -116,7 +116,7 @@ fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, &'static str> {
     }
 }
 
-/// Describes a ticket; `None` if this node knows that it cannot be used any more.
+/// Returns `None` if this node knows that the ticket is no longer valid.
 fn ticket_to_json(
     handle: &ReplicationHandle,
     ring: &KeyRing,

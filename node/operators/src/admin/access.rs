@@ -1,4 +1,4 @@
-//! Who may administer the node, and the name of each administrator in the audit record.
+//! Authenticates clients of the admin API, and names them for the audit log.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,21 +12,21 @@ use subtle::ConstantTimeEq as _;
 use castor_config::value::Secret;
 use castor_ops::server::{Peer, PeerAddress};
 
-/// How a client proves that it may administer.
+/// How the clients of a listener are authorized.
 #[derive(Clone, Debug)]
 pub enum AdminAccess {
-    /// It has opened the administration socket, whose mode and group decide who can.
+    /// By access to the administration socket, which its mode and group control.
     Socket,
-    /// The same for the socket of the help desk.
+    /// By access to the help desk socket.
     HelpDesk,
-    /// It sends the bearer token.
+    /// By this bearer token.
     Token(Secret),
-    /// It cannot: no token is configured.
+    /// No token is configured, so all clients are refused.
     Closed,
 }
 
 impl AdminAccess {
-    /// The access rule of the operations listener.
+    /// Returns the access rule of the operations listener.
     pub fn over_tcp(token: Option<&Secret>) -> Self {
         token.map_or(Self::Closed, |token| Self::Token(token.clone()))
     }
@@ -35,23 +35,24 @@ impl AdminAccess {
 /// The administrator who sent a request; a request extension.
 #[derive(Clone, Debug)]
 pub struct Actor {
-    /// Name in the audit record.
+    /// The name in the audit log.
     pub name: String,
-    /// The person behind it, where two different ones are needed.
+    /// Distinguishes operators when an action needs the approval of two.
     pub identity: String,
-    /// Their address; `None` for a process on this machine.
+    /// The client address, or `None` for a local process.
     pub client: Option<IpAddr>,
 }
 
-/// Somebody who helps people with their second factors; a request extension.
+/// An operator who manages the second factors of users; a request extension.
 #[derive(Clone, Debug)]
 pub struct SupportAgent {
     pub(crate) actor: Actor,
-    /// Whether that is all they may do. Then they cannot help those who may do more.
+    /// Whether the operator has only the help desk role, and so cannot act on users with more
+    /// privileges.
     pub(crate) is_help_desk: bool,
 }
 
-/// Lets a request through with its [`Actor`], or refuses it.
+/// Middleware that adds the [`Actor`] to a request, or refuses the request.
 pub async fn authorize(
     State(access): State<Arc<AdminAccess>>,
     mut request: Request,
@@ -72,9 +73,8 @@ pub async fn authorize(
     }
 }
 
-/// Why a client may not administer here.
 enum AdminAccessError {
-    /// No token, or a wrong one.
+    /// The token is missing or wrong.
     InvalidToken,
     /// The request did not come over the socket.
     NotLocal,
@@ -129,7 +129,7 @@ fn has_valid_token(request: &Request, token: &Secret) -> bool {
         .headers()
         .get(header::AUTHORIZATION)
         .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-    // Digests have the same length, so the time of the comparison does not even show the length of the token.
+    // Compare digests, so that timing does not even reveal the length of the token.
     presented.is_some_and(|presented| {
         let presented = blake3::hash(presented);
         let expected = blake3::hash(token.reveal().as_bytes());
@@ -137,14 +137,15 @@ fn has_valid_token(request: &Request, token: &Secret) -> bool {
     })
 }
 
-/// A name such as `uid 1000 (jane), pid 4711`.
+/// Formats a name such as `uid 1000 (jane), pid 4711`.
 fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
     let name = local_user_name(uid).map(|name| format!(" ({name})"));
     let pid = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
     format!("uid {uid}{}{pid}", name.unwrap_or_default())
 }
 
-/// Only local names: asking a directory service could block, and the number already identifies the user.
+/// Reads only `/etc/passwd`: a directory lookup could block, and the uid already identifies the
+/// user.
 fn local_user_name(uid: u32) -> Option<String> {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     users.lines().find_map(|line| {

@@ -1,4 +1,4 @@
-//! Whether somebody can sign in with a name, for imports that name people.
+//! Checks whether user names exist, for imports that refer to users.
 
 use std::time::Duration;
 
@@ -12,12 +12,11 @@ use super::Admin;
 use super::api::error_response;
 use castor_api::accounts::UnknownAccounts;
 
-/// Most names in one request: a directory is asked for each.
+/// The limit per request, because each name costs a directory query.
 const MAX_NAMES: usize = 200;
-/// Time for all of them.
+/// The time limit for all names together.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Names to look up.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AccountLookupRequest {
@@ -25,7 +24,8 @@ pub(super) struct AccountLookupRequest {
     users: Vec<String>,
 }
 
-/// `POST /admin/v1/accounts/unknown`: the names that no source of accounts has; `null` if that cannot be told.
+/// `POST /admin/v1/accounts/unknown`: the names that exist in no account source, or `null` if that
+/// cannot be determined.
 pub(super) async fn list_unknown(
     State(admin): State<Admin>,
     Json(request): Json<AccountLookupRequest>,
@@ -40,7 +40,7 @@ pub(super) async fn list_unknown(
 }
 
 impl Admin {
-    /// `None` if a source cannot say without a password that nobody has a name, or does not answer.
+    /// Returns `None` if a source does not respond, or cannot look up names without a password.
     async fn find_unknown_users(&self, mut names: Vec<String>) -> Option<Vec<String>> {
         if !self
             .account_sources

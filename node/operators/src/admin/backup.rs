@@ -1,4 +1,4 @@
-//! The endpoints behind `castor backup`: they hand out, and take back, all documents of the cluster.
+//! The endpoints behind `castor backup`, which export and restore all documents of the cluster.
 
 use std::sync::Arc;
 
@@ -29,10 +29,9 @@ use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;
 use castor_sso::factors::kinds;
 
-/// Most bytes of documents in one request.
 pub(super) const MAX_BODY_BYTES: usize = 256 << 20;
 
-/// Only processes of this machine get keys, or replace everything.
+/// Only local processes may export keys or replace all documents.
 fn reject_remote(actor: &Actor) -> Option<Response> {
     let message = "only the Unix socket ops.admin_socket makes and restores backups";
     actor
@@ -53,7 +52,7 @@ pub(super) async fn create(
         Err(response) => return *response,
     };
     let ring = admin.handle.keyring();
-    // The backup has the keys that a key file has, without the older ones.
+    // Like a key file, a backup omits the old keys.
     let is_old = |id| ring.get(id).is_none_or(|key| key.role() == KeyRole::Old);
     if let Err(error) = documents.rewrap_data_keys(&ring, is_old).await {
         return change_error_response(&error);
@@ -86,7 +85,7 @@ pub(super) struct RestoreRequest {
     ring: String,
     #[serde(default)]
     exact: bool,
-    /// Whether a backup of another cluster brings its keys and second factors, too.
+    /// Whether keys and second factors are restored even from a backup of another cluster.
     #[serde(default)]
     secrets: bool,
 }
@@ -111,7 +110,7 @@ impl RestoreRequest {
 }
 
 impl Admin {
-    /// The documents, and what to do with them, if this client may restore a backup.
+    /// Checks that the client may restore a backup, and parses the request.
     fn prepare_restore(
         &self,
         actor: &Actor,
@@ -148,7 +147,8 @@ const DESCRIBERS: DocumentDescriber = DocumentDescriber {
     fingerprint: describe_with_ids,
 };
 
-/// The same with the ids of phones and keys, whose names people choose.
+/// Describes a document and appends the ids of its authenticators, because their names are chosen
+/// by users.
 fn describe_with_ids(id: &DocumentId, plaintext: &str) -> String {
     let record = serde_json::from_str::<MfaRecord>(plaintext);
     let record = record.ok().filter(|_| id.kind == SECOND_FACTOR);
@@ -162,7 +162,7 @@ fn describe_with_ids(id: &DocumentId, plaintext: &str) -> String {
     format!("{} {}", describe_document(id, plaintext), ids.join(" "))
 }
 
-/// What an operator learns of a document: of a secret whose it is and what it is for, never what proves it.
+/// Describes a document for an operator. For a secret it gives only the owner and the purpose.
 fn describe_document(id: &DocumentId, plaintext: &str) -> String {
     match id.kind.as_str() {
         SAML_KEY => describe_saml_key(plaintext),
@@ -195,14 +195,14 @@ fn describe_saml_key(plaintext: &str) -> String {
     format!("SAML key that {state}, until {expires}")
 }
 
-/// What the documents about second factors have in common, and what only some have.
+/// The fields that identify the owner and the type of an MFA document.
 #[derive(Deserialize)]
 struct MfaDocumentHeader {
     #[serde(rename = "person")]
     user: String,
-    /// Only that of a hardware token.
+    /// Present only in a hardware token.
     serial: Option<String>,
-    /// Only that of a pass for a day.
+    /// Present only in a day bypass code.
     #[serde(rename = "stands_for")]
     replaces: Option<IgnoredAny>,
 }
@@ -245,7 +245,7 @@ fn describe_mfa_document(id: &DocumentId, plaintext: &str) -> String {
     }
 }
 
-/// `POST /admin/v1/backup`: puts the documents of a backup in force.
+/// `POST /admin/v1/backup`: restores the documents of a backup.
 pub(super) async fn restore(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -255,7 +255,7 @@ pub(super) async fn restore(
         Ok(job) => job,
         Err(response) => return *response,
     };
-    // In a task of its own: the record must have the change even if the client has gone.
+    // Use a separate task, so that the change is audited even if the client disconnects.
     let job = tokio::spawn(async move {
         let suffix = if restore.secrets {
             ", with --secrets"

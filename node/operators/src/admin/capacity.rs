@@ -1,4 +1,4 @@
-//! Asks all nodes for their hourly peaks, and lets [`castor_api::capacity`] judge them.
+//! Collects the hourly peaks of all nodes, and evaluates them with [`castor_api::capacity`].
 
 use std::time::Duration;
 
@@ -14,11 +14,10 @@ use castor_proto::ids::{NodeName, ZoneName};
 
 use super::{Admin, AdminError};
 
-/// The subject of the question.
 const QUERY_TOPIC: &str = "peaks";
-/// After a start, the other nodes can be asked within this time.
+/// The time after a start within which the peers become reachable.
 const STARTUP_DELAY: Duration = Duration::from_secs(60);
-/// How often the metrics are made anew.
+/// How often the metrics are updated.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// `GET /admin/v1/capacity`.
@@ -30,7 +29,8 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
 }
 
 impl Admin {
-    /// Answers `castor capacity`, and tells the other nodes of its peaks. Call it after [`Self::with_peer_queries`].
+    /// Enables `castor capacity`, and serves this node's peaks to its peers. Call it after
+    /// [`Self::with_peer_queries`].
     #[must_use]
     pub fn with_recorder(mut self, recorder: Option<PeakRecorder>) -> Self {
         if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
@@ -43,7 +43,7 @@ impl Admin {
         self
     }
 
-    /// Keeps the advice in the metrics current, until it is aborted.
+    /// Updates the capacity metrics periodically, until the task is aborted.
     pub async fn run_capacity_updates(self) {
         tokio::time::sleep(STARTUP_DELAY).await;
         loop {
@@ -54,7 +54,7 @@ impl Admin {
         }
     }
 
-    /// Judges the size of the cluster, and shows the result in the metrics, too.
+    /// Evaluates the size of the cluster, and updates the metrics with the result.
     pub(crate) async fn capacity(&self) -> Result<CapacityAdvice, AdminError> {
         let cluster = self.collect_usage().await?;
         let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await;

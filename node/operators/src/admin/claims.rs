@@ -1,4 +1,5 @@
-//! Finds claims that nobody has, such as mistyped ones. Asks no directory and no database.
+//! Finds claims that map to no attribute, such as mistyped ones, without querying a directory or
+//! database.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use castor_api::oidc::MissingClaims;
 use castor_config::AuthnConfig;
 use castor_services::oidc::claim_mapping;
 
-/// Claims, with commas between them.
+/// A comma-separated list of claims.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClaimsQuery {
@@ -32,7 +33,7 @@ pub(super) async fn list_missing(
 }
 
 impl Admin {
-    /// Those of the claims for which no attribute stands, as far as this node knows.
+    /// Returns the claims that map to no attribute known to this node.
     pub(crate) async fn missing_claims(
         &self,
         mut claims: Vec<String>,
@@ -59,7 +60,7 @@ impl Admin {
     }
 }
 
-/// The attributes that the configuration takes from its sources, and the sources of which it takes all.
+/// Returns the configured attribute names, and the sources from which all attributes are read.
 fn configured_attributes(authn: &AuthnConfig) -> (BTreeSet<String>, Vec<String>) {
     let sources = &authn.attributes.0;
     let attribute_directories = sources.iter().filter_map(|source| source.ldap.as_deref());
@@ -73,7 +74,7 @@ fn configured_attributes(authn: &AuthnConfig) -> (BTreeSet<String>, Vec<String>)
             source.attributes.iter().chain(groups)
         });
     let listed = directories.chain(sources.iter().flat_map(|source| &source.attributes));
-    // `empno:employeeNumber` renames one.
+    // `empno:employeeNumber` renames an attribute.
     let effective_name = |name: &String| {
         name.split_once(':')
             .map_or(&**name, |(_, new)| new)

@@ -1,4 +1,4 @@
-//! The endpoint that shows the configuration in force.
+//! The endpoint that shows the effective configuration.
 
 use axum::Json;
 use axum::extract::State;
@@ -7,7 +7,7 @@ use super::Admin;
 use castor_api::settings::RunningConfig;
 use castor_config::reference::EffectiveSetting;
 
-/// `GET /admin/v1/config`: every key with its value and origin; secrets are hidden.
+/// `GET /admin/v1/config`: every setting with its value and origin. Secrets are masked.
 pub(super) async fn show(State(admin): State<Admin>) -> Json<RunningConfig<EffectiveSetting>> {
     Json(RunningConfig {
         node: admin.handle.node().to_string(),

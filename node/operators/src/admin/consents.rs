@@ -1,7 +1,7 @@
-//! Consents of people who have left.
+//! Finds and removes the consents of deprovisioned users.
 //!
-//! Answers do not follow a person to a new name, and the next owner of a name does not get them. So they are of no use once their
-//! person does not have the name, whatever became of that one.
+//! Consents do not follow a user to a new name, and the next owner of a name does not inherit them.
+//! A record is therefore useless as soon as its owner no longer has the name, for whatever reason.
 
 use axum::Json;
 use axum::extract::{Extension, Query, State};
@@ -37,7 +37,7 @@ impl Admin {
     }
 }
 
-/// `GET /admin/v1/consents/owners`: whose answers are under a name that is not theirs any more.
+/// `GET /admin/v1/consents/owners`: consent records whose owner no longer has the user name.
 pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -77,7 +77,8 @@ pub(super) async fn list(
     Json(report).into_response()
 }
 
-/// `POST /admin/v1/consents/clean`: removes the answers of those of the named people who have left.
+/// `POST /admin/v1/consents/clean`: removes the consent records of the given users if they are
+/// orphaned.
 pub(super) async fn clean(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

@@ -1,4 +1,4 @@
-//! The endpoints for service definitions and settings that the cluster keeps itself.
+//! The endpoints for service definitions and settings that are stored in the cluster.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -23,13 +23,14 @@ use castor_cluster::documents::{
 use castor_ops::audit::AuditAction;
 use castor_services::duplicates::{self, ServiceIdentity};
 
-/// Most documents of one request.
+/// The maximum number of documents in one request.
 const MAX_CHANGES: usize = 10_000;
 
-/// For more new definitions, searching every stored text for each takes longer than parsing it once.
+/// With more new definitions, searching every stored text for each of them takes longer than
+/// parsing it once.
 const MAX_PREFILTERED_CHANGES: usize = 16;
 
-/// The kind that a path names.
+/// Maps a path segment to a document kind.
 fn parse_kind(name: &str) -> Option<&'static str> {
     match name {
         "services" => Some(SERVICE),
@@ -44,12 +45,12 @@ impl Admin {
         self.documents.as_ref().ok_or_else(|| Box::new(missing()))
     }
 
-    /// The documents of the cluster, if this node keeps them.
+    /// Returns the document store, if this node has one.
     pub(crate) fn cluster_documents(&self) -> Option<&Documents> {
         self.documents.as_ref()
     }
 
-    /// Makes changes in the name of an operator, and waits until this node uses them.
+    /// Stores and audits an operator's changes, and waits until this node has applied them.
     ///
     /// # Errors
     /// [`DocumentChangeError`].
@@ -83,7 +84,7 @@ impl Admin {
         Ok(saved)
     }
 
-    /// The documents, and the changes that a request wants; the refusal is the answer.
+    /// Returns the document store and the parsed changes, or an error response.
     fn prepare_changes(
         &self,
         kind: &str,
@@ -97,15 +98,15 @@ impl Admin {
         Ok((documents, changes))
     }
 
-    /// Gives the changes back, with their definitions for SAML applications, unless one would have a second definition after
-    /// them.
+    /// Fails if the changes would give a SAML SP a second definition. Otherwise returns them with
+    /// their SP definitions.
     async fn reject_duplicate_sps(
         &self,
         documents: &Documents,
         changes: Vec<DocumentChange>,
     ) -> Result<(Vec<DocumentChange>, Vec<ServiceIdentity>), DocumentChangeError> {
         let (admin, store) = (self.clone(), documents.clone());
-        // It may read thousands of definitions.
+        // This may parse thousands of definitions.
         let job = tokio::task::spawn_blocking(move || {
             let (duplicates, providers) = admin.find_duplicate_sps(&store, &changes);
             match duplicates.as_slice() {
@@ -118,8 +119,8 @@ impl Admin {
         job.await.map_err(join_error)?
     }
 
-    /// Says which definitions would be a second one for a SAML application after these changes, and returns all that are for
-    /// one.
+    /// Returns a message for each duplicate SP definition that the changes would create, and all SP
+    /// definitions in the changes.
     fn find_duplicate_sps(
         &self,
         documents: &Documents,
@@ -185,7 +186,7 @@ fn version_info(version: &DocumentVersion, loser: Option<&DocumentVersion>) -> D
     }
 }
 
-/// `GET /admin/v1/documents/{kind}`: all that are not deleted.
+/// `GET /admin/v1/documents/{kind}`: all documents that are not deleted.
 pub(super) async fn list(State(admin): State<Admin>, Path(kind): Path<String>) -> Response {
     let Some(kind) = parse_kind(&kind) else {
         return unknown_kind();
@@ -207,7 +208,7 @@ pub(super) async fn list(State(admin): State<Admin>, Path(kind): Path<String>) -
     .into_response()
 }
 
-/// `GET /admin/v1/documents/{kind}/{key}`: its versions, the latest first.
+/// `GET /admin/v1/documents/{kind}/{key}`: the versions of a document, latest first.
 pub(super) async fn history(
     State(admin): State<Admin>,
     Path((kind, key)): Path<(String, String)>,
@@ -230,7 +231,6 @@ pub(super) async fn history(
     Json(DocumentHistory { versions }).into_response()
 }
 
-/// Reads the changes that a request wants.
 fn parse_changes(
     kind: &'static str,
     requested: Vec<ChangeRequest>,
@@ -255,7 +255,7 @@ fn parse_changes(
     requested.into_iter().map(change).collect()
 }
 
-/// `POST /admin/v1/documents/{kind}`: changes some, all or none.
+/// `POST /admin/v1/documents/{kind}`: applies either all changes of a batch or none.
 pub(super) async fn change(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -267,7 +267,7 @@ pub(super) async fn change(
         Err(response) => return *response,
     };
     let keys: BTreeSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
-    // In a task of its own: the record must have the change even if the client has gone.
+    // Use a separate task, so that the change is audited even if the client disconnects.
     let job = tokio::spawn(async move { admin.apply_changes(&documents, &actor, changes).await });
     match job.await {
         Ok(Ok(saved)) => saved_response(keys.len(), &saved),
@@ -276,7 +276,7 @@ pub(super) async fn change(
     }
 }
 
-/// `POST /admin/v1/preview/documents/{kind}`: why such a change would be refused. Changes nothing.
+/// `POST /admin/v1/preview/documents/{kind}`: validates changes without applying them.
 pub(super) async fn preview(
     State(admin): State<Admin>,
     Path(kind): Path<String>,
@@ -303,7 +303,8 @@ pub(super) async fn preview(
     Json(body).into_response()
 }
 
-/// What has changed, of so many documents that were named.
+/// Builds the response to a successful change. `requested` is the number of documents in the
+/// request.
 pub(super) fn saved_response(requested: usize, saved: &SavedChanges) -> Response {
     let changed = saved
         .versions

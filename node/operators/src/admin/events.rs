@@ -1,4 +1,4 @@
-//! Counts the newest audit events of all nodes, as `castor audit report` counts those of their files.
+//! Counts the recent audit events of all nodes, as `castor audit report` does for audit files.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,28 @@ use super::{Admin, AdminError};
 use castor_cluster::peer_query::PeerQueries;
 use castor_ops::audit::{AuditAction, MAX_RECENT_EVENTS};
 
-/// The subject of the question.
 const QUERY_TOPIC: &str = "events";
-/// Steps of the plot.
 const HISTOGRAM_BUCKETS: usize = 60;
 
-/// The newest events of a node.
+/// The recent audit events of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct NodeEvents {
-    /// Date and action of each.
+    /// The time and action of each event.
     events: Vec<(WallMs, String)>,
-    /// Whether the node has forgotten earlier ones.
+    /// Whether the buffer is full, so that older events may have been dropped.
     is_full: bool,
 }
 
-/// The events of all nodes in an interval that each of them still knows as a whole.
+/// Event counts for the interval that the buffers of all nodes cover completely.
 #[derive(Debug)]
 pub(crate) struct AuditEventCounts {
-    /// The date of the first event.
+    /// The time of the first event.
     pub(crate) from: WallMs,
-    /// Events by action: first those of every report, then the others that have happened.
+    /// Counts by action: first the actions that every report lists, then any others that occurred.
     pub(crate) actions: Vec<(AuditAction, usize)>,
-    /// All events in equal steps, the latest last.
+    /// Counts in equal time buckets, oldest first.
     pub(crate) histogram: [usize; HISTOGRAM_BUCKETS],
-    /// The nodes that did not answer.
+    /// The nodes that did not respond.
     pub(crate) unresponsive: Vec<NodeName>,
 }
 
@@ -62,7 +60,7 @@ impl Admin {
         }
     }
 
-    /// Counts the newest events of all nodes.
+    /// Counts the recent events of all nodes.
     pub(crate) async fn count_events(&self) -> Result<AuditEventCounts, AdminError> {
         let (mut nodes, unresponsive) = self.query_peers::<NodeEvents>(QUERY_TOPIC, &()).await?;
         nodes.push(self.local_events());
@@ -76,7 +74,7 @@ impl Admin {
 fn aggregate(nodes: &[NodeEvents], now: WallMs) -> AuditEventCounts {
     let oldest = |recent: &NodeEvents| recent.events.iter().map(|(time, _)| *time).min();
     let full = nodes.iter().filter(|recent| recent.is_full);
-    // A node that has forgotten events would make the time before look quiet.
+    // A node that has dropped events would make the earlier period look quiet.
     let from = full.filter_map(oldest).max();
     let from = from.or_else(|| nodes.iter().filter_map(oldest).min());
     let from = from.unwrap_or(now).min(now);

@@ -1,4 +1,4 @@
-//! The second factors of people, for the help desk: who has which, and a way back for those who have lost theirs.
+//! Lists, resets and imports the second factors of users.
 
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
@@ -28,12 +28,10 @@ use castor_user::{TypedName, UserName};
 use castor_util::clock;
 use castor_web::paths::ACCOUNT;
 
-/// Most bytes of factors in one request.
 pub(super) const MAX_BODY_BYTES: usize = 16 << 20;
-/// People in one answer, unless the request says how many.
+/// The default number of users in a response.
 const DEFAULT_LIMIT: usize = 100;
 
-/// Selects people.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MfaUserQuery {
@@ -41,17 +39,16 @@ pub(super) struct MfaUserQuery {
     limit: Option<usize>,
 }
 
-/// Whose factors to remove.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MfaResetRequest {
     user: String,
-    /// Even if the person has no second factor, or nobody is known by this name.
+    /// Resets even if the user has no second factor or is unknown.
     #[serde(default)]
     force: bool,
 }
 
-/// Factors of another server.
+/// Factors that were exported from another server.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FactorImportRequest {
@@ -59,18 +56,17 @@ pub(super) struct FactorImportRequest {
     users: Vec<ImportedFactors>,
     #[serde(rename = "trial")]
     dry_run: bool,
-    /// The host that security keys were made for.
+    /// The host for which the security keys were registered.
     #[serde(default)]
     key_host: Option<String>,
 }
 
-/// What a reset did.
 pub(crate) enum MfaResetResult {
-    /// A second operator has to ask for it, after this one.
+    /// The named operator has requested the reset, and a second one must approve it.
     AwaitingApproval(String),
-    /// Nothing: something has happened to the factors since the operator saw them.
+    /// Nothing was reset, because the factors have changed since the operator saw them.
     Conflict,
-    /// The factors are gone.
+    /// The factors were removed.
     Done {
         owner: UserName,
         bypass_code: SecretText,
@@ -86,7 +82,7 @@ impl Admin {
         self.factors.as_ref().ok_or(MfaReadError::NotReady)
     }
 
-    /// The factors of one person; an empty record for somebody without.
+    /// Returns a user's MFA record, or an empty one if there is none.
     pub(crate) async fn user_factors(
         &self,
         actor: &Actor,
@@ -101,7 +97,7 @@ impl Admin {
         Ok(self.second_factors()?.find(&TypedName::new(user))?)
     }
 
-    /// The factors of everybody, and how many records cannot be opened.
+    /// Returns all MFA records, and the number that cannot be decrypted.
     pub(crate) async fn all_factors(
         &self,
         actor: &Actor,
@@ -115,14 +111,15 @@ impl Admin {
         Ok(self.run_scan(move |_| factors.list_records()).await??)
     }
 
-    /// Where people see their second factors; `None` if no setting tells the address of Castor.
+    /// Returns the URL of the account page, or `None` if `http.public_url` is not set.
     pub(crate) fn account_url(&self) -> Option<String> {
         let config = self.config.load();
         let url = config.http.public_url.as_ref()?;
         Some(format!("{}{ACCOUNT}", url.0.trim_end_matches('/')))
     }
 
-    /// Whether a name may be mistyped, so that a pass for it would help nobody.
+    /// Returns a reason to suspect that the name is mistyped, which would make a bypass code
+    /// useless.
     pub(crate) async fn check_reset_target(&self, user: &str) -> Option<MfaUserError> {
         let record = self
             .second_factors()
@@ -135,7 +132,8 @@ impl Admin {
         Some(self.classify_unenrolled_user(user).await)
     }
 
-    /// The same for somebody who may have got a pass already: the name may have been mistyped then, too.
+    /// Like `check_reset_target`, but ignores an earlier bypass code, which may also have been
+    /// issued for a mistyped name.
     pub(crate) async fn check_record_owner(&self, record: &MfaRecord) -> Option<MfaUserError> {
         match record.factors().is_empty() {
             true => Some(self.classify_unenrolled_user(record.user.as_str()).await),
@@ -164,7 +162,7 @@ impl Admin {
         problem
     }
 
-    /// Whether somebody has the name in a record; `None` if Castor cannot tell.
+    /// Returns whether the user of a record exists, or `None` if that cannot be determined.
     async fn owner_exists(&self, record: &MfaRecord) -> Option<bool> {
         match self.check_record_owner(record).await {
             None | Some(MfaUserError::NoFactor) => Some(true),
@@ -173,8 +171,8 @@ impl Admin {
         }
     }
 
-    /// Removes the factors of a person, ends their sessions, and makes a pass for the next factor. Goes on to the end after the
-    /// client has disconnected.
+    /// Removes a user's factors, ends the user's sessions, and issues a bypass code for enrollment.
+    /// Continues if the client disconnects.
     pub(crate) async fn reset_factors(
         &self,
         agent: &SupportAgent,
@@ -240,7 +238,7 @@ impl Admin {
             attributes: Vec::new(),
             origin: None,
         };
-        // Each pass is an event of its own.
+        // Each bypass code is a separate event.
         factors.notify(notice, &format!("reset {until}"));
         let filter = SessionFilter {
             user: Some(owner.to_string()),
@@ -271,7 +269,7 @@ fn to_mfa_user(record: &MfaRecord, now: u64, factors: Option<&MfaManager>) -> Mf
         uses: bypass.uses,
         given_by: bypass.issued_by,
     });
-    // Whoever gave back their last token never had one.
+    // An expiry of 0 marks a user who returned their last token and never had a bypass code.
     let bypass = record
         .enrollment_code
         .as_ref()
@@ -404,7 +402,8 @@ pub(super) async fn reset(
     }
 }
 
-/// `POST /admin/v1/factors/import`: registers apps and security keys that another server knew.
+/// `POST /admin/v1/factors/import`: imports TOTP authenticators and security keys from another
+/// server.
 pub(super) async fn import(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -429,7 +428,7 @@ pub(super) async fn import(
         }
     }
     let requested = users.len();
-    // In a task of its own: the record must have the change even if the client has gone.
+    // Use a separate task, so that the change is audited even if the client disconnects.
     let job = tokio::spawn(async move {
         let skipped = factors.import(users, &actor.name, dry_run).await?;
         let imported = requested.saturating_sub(skipped.count());

@@ -1,6 +1,8 @@
-//! The endpoints for the metadata of the identity provider: what this node publishes, and what federations have made of it.
+//! The endpoints for the IdP metadata: the document that this node publishes, and its copies in
+//! federations.
 //!
-//! The node fetches a copy, and not the command, because the node has the proxy and the limits of `[outbound]`. It stores nothing.
+//! The node fetches the copies on behalf of the command, because it has the proxy and the limits of
+//! `[outbound]`. Nothing is stored.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,9 +34,8 @@ use castor_util::clock;
 
 /// Stands for the entity id in the URL of an MDQ server.
 const ENTITY_ID_PLACEHOLDER: &str = "{0}";
-/// Most MDQ servers that are asked.
 const MAX_MDQ_SERVERS: usize = 8;
-/// How long the file of a federation may be on its way.
+/// The time limits for downloading a federation's aggregate.
 const AGGREGATE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
     stall: Duration::from_secs(30),
     step_bytes: 1,
@@ -42,18 +43,18 @@ const AGGREGATE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
 };
 const ACCEPT: HeaderValue = HeaderValue::from_static("application/samlmetadata+xml, */*;q=0.1");
 
-/// What these endpoints need.
+/// The dependencies of these endpoints.
 #[derive(Clone, Debug)]
 pub(super) struct FederationClient {
     pub(super) saml: SamlIdp,
     pub(super) outbound: OutboundClient,
 }
 
-/// Where a copy is.
+/// A metadata aggregate or an MDQ server.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct FederationSource {
     url: String,
-    /// The PEM text of those who may have signed it, or why it cannot be read.
+    /// The trusted signing certificates in PEM, or the error from reading them.
     signers: Option<Result<String, String>>,
 }
 
@@ -75,7 +76,8 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
     Json(body).into_response()
 }
 
-/// `POST /admin/v1/saml/metadata/copies`: asks federations for the identity provider. Changes nothing.
+/// `POST /admin/v1/saml/metadata/copies`: fetches the IdP's entry from federations. Changes
+/// nothing.
 pub(super) async fn copies(
     State(admin): State<Admin>,
     Json(query): Json<FederationCopyQuery>,
@@ -119,9 +121,9 @@ fn no_metadata() -> Response {
     error_response(StatusCode::NOT_FOUND, message)
 }
 
-/// The entity categories to which a definition releases attributes.
+/// Returns the entity categories to which a definition releases attributes.
 fn released_categories(service: &RegisteredService) -> Vec<String> {
-    // A category counts only in signed metadata.
+    // A category is trusted only in signed metadata.
     let saml = service.saml.as_ref();
     let is_signed = saml.is_some_and(|saml| saml.metadata.signature.is_some());
     let categories = service.release.categories().into_iter();
@@ -137,13 +139,14 @@ impl Admin {
         federation.saml.metadata(&self.config.load())
     }
 
-    /// Whether the settings say that the institution is in a federation, or wants to join one.
+    /// Returns whether the institution is configured as a current or prospective federation member.
     pub(super) fn is_in_federation(&self) -> bool {
         let federation = &self.config.load().federation;
         federation.organization.name.is_some() || !federation.categories.is_empty()
     }
 
-    /// The MDQ servers of the definitions. If some of these release by category, the others are no federations. Blocking.
+    /// Returns the MDQ servers of the definitions. If some definitions release by category, only
+    /// their servers are considered federations. Blocks on file I/O.
     fn mdq_servers(&self) -> Vec<FederationSource> {
         let (mut federations, mut others) = (BTreeSet::new(), BTreeSet::new());
         for service in self.services.snapshot().iter() {
@@ -175,7 +178,8 @@ impl Admin {
 }
 
 impl FederationSource {
-    /// The entity as this source has it; `None` if it does not know it. The inner error is about the text that has come.
+    /// Fetches an entity, or returns `None` if the source does not have it. The inner error means
+    /// that the metadata was fetched but rejected.
     async fn fetch_entity(
         &self,
         outbound: &OutboundClient,

@@ -1,10 +1,10 @@
-//! Creates synthetic sessions for demonstrations and measurements, in the same way as a sign-in.
+//! Creates synthetic sessions for demonstrations and measurements, in the same way as a login.
 //!
-//! It works only if the configuration names a folder that `castor demo` made and marked. The sessions are like those of
-//! people (10 attributes, the configured lifetimes), but no browser has a cookie for them. The same numbers give the
-//! same principals.
+//! This works only if the configuration names a folder that `castor demo` has created and marked.
+//! The sessions are realistic (10 attributes, the configured lifetimes), but no browser has a
+//! cookie for them. The same numbers give the same principals.
 //!
-//! The limit on sessions applies, and each session waits for the acknowledgements of the peers.
+//! The session limit applies, and each session waits for the acknowledgments of the peers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,13 +26,12 @@ use super::api::error_response;
 use super::{Admin, DemoFillConfig};
 use castor_ops::audit::AuditAction;
 
-/// Most sessions in one request.
 const MAX_SESSIONS_PER_REQUEST: u64 = 20_000;
-/// Sessions that are created at the same time: enough to fill the batches between nodes.
+/// High enough to fill the batches between nodes.
 const CONCURRENCY: u64 = 128;
 /// Number of different principals; after them the names repeat.
 const PRINCIPALS: u64 = 100_000;
-/// The file by which a folder of `castor demo` is recognised.
+/// Identifies a folder of `castor demo`.
 const MARKER_FILE: &str = "demo.json";
 
 /// Which sessions to create.
@@ -131,7 +130,7 @@ fn synthetic_session(number: u64, now: u64, demo: &DemoFillConfig) -> NewReusabl
     }
 }
 
-/// An invented principal with 10 attributes.
+/// Builds a principal with 10 attributes.
 fn synthetic_principal(number: u64) -> Principal {
     let id = format!("user{number:06}");
     let department = ["Library", "Physics", "History", "Design", "Music"];

@@ -1,4 +1,5 @@
-//! What the help desk may do for whom, and the pass for a day for people whose phone is at home.
+//! Limits the users on whom the help desk may act, and issues day bypass codes to users who are
+//! temporarily without their second factor.
 
 use std::time::Duration;
 
@@ -30,36 +31,35 @@ use castor_sso::mail::{MfaEvent, MfaNotification};
 use castor_user::{TypedName, UserKey, UserName};
 use castor_util::clock;
 
-/// Who gets a pass.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BypassCodeRequest {
     user: String,
-    /// Ends the pass.
+    /// Revokes the code instead of issuing one.
     #[serde(default)]
     end: bool,
 }
 
-/// Why an operator cannot help somebody.
+/// Why an operator cannot change a user's second factors.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelpDeskError {
-    /// They are the person.
+    /// The account is the operator's own.
     #[error("you cannot do this for your own account: ask another operator")]
     OwnAccount,
-    /// Only administrators can.
+    /// Only an administrator may act on this user.
     #[error("{0} has more privileges than the help desk: an administrator has to do this")]
     PrivilegedUser(String),
-    /// The person may be an administrator.
+    /// The user may be an administrator.
     #[error(
         "Castor cannot find out now whether {0} is an administrator: try again later, or ask an administrator"
     )]
     RoleUnknown(String),
-    /// The name is that of another account than the one that has the factors.
+    /// The name may belong to another account than the one that owns the factors.
     #[error(
         "the second factors under this name belong to {0}, which may be another account: give that exact name, or rename one of the users"
     )]
     AmbiguousName(String),
-    /// The change is not possible.
+    /// The change could not be stored.
     #[error(transparent)]
     Refused(#[from] DocumentChangeError),
 }
@@ -73,21 +73,21 @@ impl From<HelpDeskError> for DocumentChangeError {
     }
 }
 
-/// What the socket of the help desk says to other commands.
+/// The message with which the help desk socket rejects other commands.
 const ALLOWED_COMMANDS: &str = "the help desk can use castor factors list, show, reset and pass, castor throttle, and castor audit why";
-/// Most sessions of a person that are looked at.
 const MAX_INSPECTED_SESSIONS: usize = 100;
-/// Pause between the end of a pass and the last look for its sessions, and how often that look is tried.
+/// The delay before each attempt to end sessions that started during a revocation.
 const SWEEP_DELAY: Duration = Duration::from_secs(5);
 const MAX_SWEEP_ATTEMPTS: usize = 12;
 
 impl Admin {
-    /// Returns the user whose factors an operator means, if the operator may reset or bypass them.
+    /// Resolves the user name, and checks that the operator may reset or bypass this user's
+    /// factors.
     ///
-    /// *Security*: who has the role of the help desk could otherwise take over the account of an administrator.
+    /// *Security*: the help desk could otherwise take over an administrator's account.
     ///
     /// # Errors
-    /// [`HelpDeskError`] says why not.
+    /// [`HelpDeskError`].
     pub(super) async fn authorize_mfa_change(
         &self,
         agent: &SupportAgent,
@@ -106,7 +106,7 @@ impl Admin {
         self.find_factor_owner(typed).await
     }
 
-    /// Returns the user whose factors an operator means.
+    /// Resolves a typed name to the user name of the MFA record.
     pub(crate) async fn find_factor_owner(
         &self,
         typed: &TypedName,
@@ -124,7 +124,8 @@ impl Admin {
         Ok(record.user)
     }
 
-    /// Whether a typed name may lead to another account than that of the record which it finds.
+    /// Returns whether the typed name may belong to another account than the record that it
+    /// matches.
     async fn is_ambiguous_name(&self, typed: &TypedName, record: &MfaRecord) -> bool {
         let Some(chain) = self
             .chain
@@ -145,11 +146,12 @@ impl Admin {
             AccountCheck::Denied(AuthnRejection::UnknownUser) => {}
             AccountCheck::Denied(_) | AccountCheck::Unavailable => return true,
         }
-        // Only a session shows that a source which cannot be searched has the name.
+        // For a source that cannot be searched, only a session proves that it has the name.
         record.is_self_enrolled && !self.handle.store().sessions_of(typed.as_str()).is_empty()
     }
 
-    /// Whether a person is among `console.admins` or `console.viewers`; `None` if Castor cannot tell.
+    /// Returns whether a user is in `console.admins` or `console.viewers`, or `None` if that cannot
+    /// be determined.
     pub(super) async fn is_operator(&self, user: &str) -> Option<bool> {
         let config = self.config.load_full();
         let operators = || config.console.admins.iter().chain(&config.console.viewers);
@@ -215,7 +217,7 @@ impl Admin {
             AccountCheck::Allowed(account) => {
                 OperatorRoles::for_user(&to_principal(*account), &config).exceeds_help_desk()
             }
-            // Some directories give attributes only at the login. Those of the sessions are from there.
+            // Some directories return attributes only at login, so use those of the sessions.
             AccountCheck::Denied(_) => in_sessions?,
             // *Security*: the user may have become an administrator since the last login.
             AccountCheck::Unavailable => Truth::Unknown,
@@ -223,7 +225,7 @@ impl Admin {
         (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
     }
 
-    /// Gives somebody a pass for a day. Goes on to the end after the client has disconnected.
+    /// Issues a day bypass code. Continues if the client disconnects.
     pub(crate) async fn issue_day_bypass(
         &self,
         agent: &SupportAgent,
@@ -245,7 +247,7 @@ impl Admin {
         let factors = self
             .second_factors()
             .map_err(|_| DocumentChangeError::NotReady)?;
-        // Like a reset, it opens an account without the factor.
+        // Like a reset, this grants access without the factor.
         let needs_approval = self.config.load().factors.reset_needs_two;
         let outcome = factors
             .issue_bypass_code(user, &actor.identity, needs_approval)
@@ -278,8 +280,8 @@ impl Admin {
         Ok(outcome)
     }
 
-    /// Ends the pass for a day of somebody, and the sessions that began with it. Goes on to the end after the client has
-    /// disconnected.
+    /// Revokes a day bypass code, and ends the sessions that were started with it. Continues if the
+    /// client disconnects.
     pub(crate) async fn revoke_day_bypass(
         &self,
         agent: &SupportAgent,
@@ -305,7 +307,8 @@ impl Admin {
         if existed {
             self.audit_action(actor, AuditAction::DayBypassRevoked, user.to_string());
         }
-        // Also without a pass: the last attempt may have ended no session.
+        // Do this even if there was no code, because a previous attempt may have failed to end the
+        // sessions.
         let filter = SessionFilter {
             user: Some(factors.load_record(user)?.user.into()),
             by_day_bypass: true,
@@ -313,7 +316,8 @@ impl Admin {
             ..SessionFilter::default()
         };
         let ended = self.end_sessions(actor, &filter).await;
-        // A sign-in whose pass was checked just before starts its session just after.
+        // A login whose code was verified just before the revocation creates its session just after
+        // it.
         let (admin, actor) = (self.clone(), actor.clone());
         tokio::spawn(async move {
             for _ in 0..MAX_SWEEP_ATTEMPTS {
@@ -331,7 +335,8 @@ impl Admin {
     }
 }
 
-/// `GET /admin/v1/status` for the help desk: which node it is, which each command that changes something says first.
+/// `GET /admin/v1/status` for the help desk. It names the node, which commands print before they
+/// change anything.
 pub(super) async fn status(State(admin): State<Admin>) -> Json<BriefStatus> {
     Json(BriefStatus {
         node: Some(admin.handle.node().to_string()),
@@ -339,7 +344,7 @@ pub(super) async fn status(State(admin): State<Admin>) -> Json<BriefStatus> {
     })
 }
 
-/// Everything else at the socket of the help desk.
+/// Rejects all other requests on the help desk socket.
 pub(super) async fn fallback() -> Response {
     error_response(StatusCode::NOT_FOUND, ALLOWED_COMMANDS)
 }

@@ -19,7 +19,6 @@ use castor_cluster::keys::state::parse_key_id;
 use castor_ops::audit::AuditAction;
 use castor_util::clock;
 
-/// Selects a key.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RemoveKeyRequest {
@@ -54,7 +53,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Json<ClusterKeyList> {
     Json(ClusterKeyList { keys })
 }
 
-/// `GET /admin/v1/keys/export`: the keys themselves, for processes of this machine only.
+/// `GET /admin/v1/keys/export`: the secret key material, for local processes only.
 pub(super) async fn export(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -107,7 +106,7 @@ fn audit_and_respond(
     }
 }
 
-/// `POST /admin/v1/keys/rotate`: both, and removes what nothing needs any more.
+/// `POST /admin/v1/keys/rotate`: installs and activates a new key, and removes unused old ones.
 pub(super) async fn rotate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -160,7 +159,8 @@ pub(super) async fn remove(
         Ok(()) => None,
     };
     admin.audit_action(&actor, AuditAction::KeyRemoved, format!("key {id}"));
-    // Nobody can use these sessions any more. Ending them tells their applications, and the record.
+    // These sessions are already unusable. Ending them notifies their services and writes audit
+    // events.
     let filter = SessionFilter {
         key_removed: true,
         limit: Some(MAX_SESSION_LIMIT),
@@ -189,7 +189,7 @@ pub(super) async fn remove(
     }
 }
 
-/// `POST /admin/v1/members/ban`: refuses a node for good, and changes to a key that it does not have.
+/// `POST /admin/v1/members/ban`: bans a node, and rotates to a key that it does not have.
 pub(super) async fn ban(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -198,7 +198,7 @@ pub(super) async fn ban(
     set_banned(&admin, &actor, &node, true).await
 }
 
-/// `POST /admin/v1/members/unban`: lets a banned node in again.
+/// `POST /admin/v1/members/unban`: lifts a ban.
 pub(super) async fn unban(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

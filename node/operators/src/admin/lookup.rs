@@ -1,10 +1,11 @@
-//! Finds tickets by their handles, and the sessions of a person, without a walk through the store.
+//! Finds tickets by handle, and sessions by user, without scanning the store.
 //!
-//! Operators name a ticket by its handle: the shard of its key, followed by a digest of the key under a key of the
-//! cluster. So only one shard of 256 has to be searched, and the store keeps nothing for it.
+//! A handle consists of the shard of the ticket's key and a keyed digest of that key. Only one of
+//! the 256 shards has to be searched, and the store needs no index for it.
 //!
-//! Names of people are taken in every spelling that the sign-in takes. A name that nobody has may be a password that somebody
-//! typed into the wrong field, and that an operator now searches for. So the audit record has its mask.
+//! User names are accepted in every spelling that the login accepts. An unknown name may be a
+//! password that was typed into the wrong field, and that an operator now searches for. It is
+//! therefore masked in the audit log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,27 +22,27 @@ use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_user::name::unicode_forms;
 
-/// Time for one source of accounts to find a name.
+/// The time limit for each account source.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Length of a handle in hexadecimal digits: two for the shard, the others for the digest.
 const HANDLE_DIGITS: usize = 20;
 
-/// The handle of a ticket, the same on every node.
+/// Returns the handle of a ticket, which is the same on every node.
 pub fn ticket_handle(ring: &KeyRing, key: &TicketKey) -> String {
     let digest = digest(ring.current().subkey(KeyPurpose::SessionHandle), key);
     format!("{:02x}{:018x}", key.shard(), digest >> 8)
 }
 
-/// The first 80 bits of the digest.
+/// Returns the first 80 bits of the keyed digest.
 fn digest(secret: &[u8; 32], key: &TicketKey) -> u128 {
     let hash = blake3::keyed_hash(secret, &key.0);
     let first = hash.as_bytes().first_chunk().copied().unwrap_or_default();
     u128::from_be_bytes(first) >> 48
 }
 
-/// The ticket with this handle under any key of the ring, because an operator may have noted it before the last change
-/// of keys.
+/// Finds the ticket with this handle. All keys of the ring are tried, because the handle may
+/// predate a key rotation.
 pub(crate) fn find_by_handle(handle: &ReplicationHandle, text: &str) -> Option<TicketKey> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != HANDLE_DIGITS || !text.bytes().all(is_digit) {
@@ -62,7 +63,7 @@ pub(crate) fn find_by_handle(handle: &ReplicationHandle, text: &str) -> Option<T
         .or_else(|| (0..=u8::MAX).find_map(|shard| search(shard, &|digest| digest == number)))
 }
 
-/// The sessions among which those of the filter are; `None` if only a walk finds them.
+/// Returns a superset of the sessions that match the filter, or `None` if a scan is needed.
 pub(super) fn candidate_sessions(
     handle: &ReplicationHandle,
     filter: &SessionFilter,
@@ -76,16 +77,18 @@ pub(super) fn candidate_sessions(
     }
     let user = filter.user.as_ref()?;
     let keys: Vec<TicketKey> = unicode_forms(user).iter().flat_map(sessions_of).collect();
-    // A name can mix the forms of Unicode, as some keyboards do, and only a walk finds it in another form.
+    // Some keyboards mix Unicode normalization forms within a name. Only a scan finds such a name
+    // in another form.
     (user.is_ascii() || !keys.is_empty()).then_some(keys)
 }
 
 impl Admin {
-    /// The same search with the name that sessions have. Sources know other names of a person, and other spellings. Somebody
-    /// who is no longer there is found by the sessions that are left.
+    /// Replaces the user name in the filter with the canonical one that sessions have. Account
+    /// sources resolve aliases and other spellings. A deleted user is found through the remaining
+    /// sessions.
     ///
     /// # Errors
-    /// Too many searches are under way.
+    /// Fails if too many scans are running.
     pub(crate) async fn resolve_filter(
         &self,
         filter: SessionFilter,
@@ -123,8 +126,8 @@ impl Admin {
         })
     }
 
-    /// Ends the sessions of whom an operator means, and returns the search that found them. Goes on to the end after the client
-    /// has disconnected, so the search for the name is part of the task, too.
+    /// Resolves the user name, ends the matching sessions, and returns them with the resolved
+    /// filter. Both steps continue if the client disconnects.
     ///
     /// # Errors
     /// As for [`Admin::end_sessions`].
@@ -153,7 +156,8 @@ impl Admin {
         None
     }
 
-    /// The only person with a session whose name differs in nothing but spelling and case.
+    /// Returns the user with a session whose name equals `typed` after normalization, if there is
+    /// exactly one.
     async fn find_session_user(&self, typed: &str) -> Result<Option<String>, AdminError> {
         let filter = SessionFilter {
             user_key: Some(UserKey::new(typed)),
@@ -169,12 +173,12 @@ impl Admin {
         Ok(users.pop_first().filter(|_| users.is_empty()))
     }
 
-    /// Whether somebody has this name: a source of accounts, or a session.
+    /// Returns whether a session or an account source has this name.
     pub(crate) async fn user_exists(&self, name: &str) -> bool {
         !self.handle.store().sessions_of(name).is_empty() || self.throttle.user_exists(name).await
     }
 
-    /// A name for the record.
+    /// Returns the name for the audit log, masked if no such user exists.
     pub(crate) async fn audit_name(&self, name: &str) -> String {
         match self.user_exists(name).await {
             true => name.to_owned(),
@@ -182,7 +186,6 @@ impl Admin {
         }
     }
 
-    /// The same for a search, which may have no name.
     pub(crate) async fn optional_audit_name(&self, name: Option<&String>) -> Option<String> {
         match name {
             Some(name) => Some(self.audit_name(name).await),
@@ -190,7 +193,6 @@ impl Admin {
         }
     }
 
-    /// Records that somebody looked for sessions.
     pub(crate) async fn audit_session_search(&self, actor: &Actor, filter: &SessionFilter) {
         let user = self.optional_audit_name(filter.user.as_ref()).await;
         let redacted = SessionFilter {

@@ -1,4 +1,4 @@
-//! Tries out the settings for mail.
+//! The endpoint that tests the mail settings.
 
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
@@ -13,14 +13,13 @@ use castor_api::mail::TestMailResponse;
 use castor_ops::audit::AuditAction;
 use castor_sso::factors::MfaManager;
 
-/// Who gets the mail.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TestMailRequest {
     address: String,
 }
 
-/// `POST /admin/v1/mail/test`: sends one mail, and says what the server has answered.
+/// `POST /admin/v1/mail/test`: sends a test message and reports the result.
 pub(super) async fn send_test(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

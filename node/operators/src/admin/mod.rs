@@ -1,11 +1,12 @@
-//! The administration API: it changes the state of the node and shows sessions.
+//! The admin API, which inspects and changes the state of the cluster.
 //!
-//! The API is JSON over HTTP. It is on the administration socket, and on the operations listener for clients with the
-//! bearer token `ops.token`. Sessions are named by a handle (a keyed digest), never by a ticket id. The audit record
-//! has every change, and every request that shows sessions, with its actor.
+//! The API is JSON over HTTP. It is served on the administration socket, and on the operations
+//! listener to clients with the bearer token `ops.token`. Sessions are identified by a handle (a
+//! keyed digest), never by a ticket id. Every change, and every request that shows sessions, is
+//! audited with its actor.
 //!
-//! The methods of [`Admin`] do the work and know nothing of HTTP, so that the actuator endpoints and the console share
-//! them; `api` has the answers in JSON.
+//! The methods of [`Admin`] are independent of HTTP, so that the actuator endpoints and the console
+//! can share them. The module `api` has the JSON handlers.
 
 mod access;
 mod accounts;
@@ -84,14 +85,14 @@ pub use doctor::Doctor;
 pub use lookup::ticket_handle;
 pub use saml::{SamlPreviewFn, SamlReportFn};
 
-/// Requests that may end sessions at the same time. Each goes on after its client has disconnected.
+/// Limits the requests that end sessions. Each continues after its client has disconnected.
 const MAX_CONCURRENT_TERMINATIONS: usize = 4;
-/// Searches through all sessions at the same time: each keeps a processor busy for seconds.
+/// A scan of all sessions keeps a CPU busy for seconds.
 const MAX_CONCURRENT_SCANS: usize = 2;
-/// Look-ups at the same time; more of them wait.
+/// Further lookups wait.
 const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
-/// What the API works on.
+/// Performs administrative operations for the API, the actuator and the console.
 #[derive(Clone)]
 pub struct Admin {
     handle: ReplicationHandle,
@@ -103,9 +104,9 @@ pub struct Admin {
     prefix: String,
     config: LiveConfig,
     services: Arc<ServiceRegistry>,
-    /// Permits for searches through all sessions.
+    /// Permits for scans of all sessions.
     scan_permits: Arc<Semaphore>,
-    /// Permits for searches that take only a moment.
+    /// Permits for short lookups.
     lookup_permits: Arc<Semaphore>,
     /// Permits for requests that end sessions.
     termination_permits: Arc<Semaphore>,
@@ -114,9 +115,8 @@ pub struct Admin {
     doctor: Option<Doctor>,
     documents: Option<Documents>,
     factors: Option<MfaManager>,
-    /// Who can sign in.
     account_sources: ReloadableList<dyn Authenticator>,
-    /// The same with all their attributes, which say who is an operator.
+    /// Resolves users with all their attributes, which determine operator roles.
     chain: Option<AuthenticatorChain>,
     peer_queries: Option<PeerQueries>,
     recorder: Option<PeakRecorder>,
@@ -124,64 +124,64 @@ pub struct Admin {
     saml: Option<SamlReportFn>,
     saml_preview: Option<SamlPreviewFn>,
     federation: Option<federation::FederationClient>,
-    /// Has the other providers at which people sign in.
+    /// Provides the external IdPs.
     sso: Option<Arc<Sso>>,
 }
 
-/// Why a request of an operator cannot be done now.
+/// Why an administrative request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// Enough searches walk through the store.
+    /// All scan permits are in use.
     #[error(
         "other searches are running; try again in a moment, or search sessions by user or handle, which never has to wait \
          for them"
     )]
     TooManyScans,
-    /// Enough requests are ending sessions.
+    /// Too many requests are ending sessions.
     #[error("other requests are ending sessions; try again in a moment")]
     TooManyTerminations,
-    /// Replication refuses.
+    /// The replication layer refused the request.
     #[error("{0}")]
     Replication(ReplicationError),
     /// Second factors cannot be read.
     #[error(transparent)]
     UnreadableFactors(#[from] MfaReadError),
-    /// A defect; the text is for the log.
+    /// A bug. The text is meant for the log.
     #[error("{0}")]
     Internal(String),
 }
 
-/// What [`Admin`] is made of.
+/// The required dependencies of [`Admin`].
 #[derive(Debug)]
 pub struct AdminParts {
-    /// The replica.
+    /// The handle of the ticket replica.
     pub handle: ReplicationHandle,
     /// The keys of the cluster.
     pub keys: KeyManager,
     /// Stops all nodes together.
     pub snapshots: SessionSnapshots,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// Failed sign-ins.
+    /// Counts failed logins.
     pub throttle: Throttle,
     /// Path of the CAS endpoints, such as `/cas`.
     pub prefix: String,
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
     /// The service definitions.
     pub services: Arc<ServiceRegistry>,
 }
 
-/// What creating synthetic sessions needs; only nodes of `castor demo` have it.
+/// The settings for creating synthetic sessions. Only nodes of `castor demo` have them.
 #[derive(Clone, Debug)]
 pub struct DemoFillConfig {
-    /// The folder of the demo (`node.demo_folder`); every request checks its mark.
+    /// `node.demo_folder`. Every request checks its marker file.
     pub folder: PathBuf,
     /// Lifetime of a session, in milliseconds.
     pub lifetime_ms: u64,
-    /// Longest time between two uses, in milliseconds.
+    /// The idle timeout of a session, in milliseconds.
     pub idle_ms: u64,
 }
 
@@ -192,7 +192,7 @@ impl std::fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Puts the parts together.
+    /// Creates an instance. The `with_` methods enable the optional features.
     pub fn new(parts: AdminParts) -> Self {
         Self {
             health: Health::new(parts.handle.clone()),
@@ -238,7 +238,7 @@ impl Admin {
         self
     }
 
-    /// The voters in force, or the target while there are none.
+    /// Returns the current voters, or the configured ones if there is no list yet.
     fn list_voters(&self) -> Vec<String> {
         let list = self.handle.reachability().voters.list.clone();
         list.map_or_else(|| self.config.load().target_voters(), |list| list.names)
@@ -247,49 +247,49 @@ impl Admin {
             .collect()
     }
 
-    /// Shares the health that proxies and monitoring see.
+    /// Uses the same health state that proxies and monitoring see.
     #[must_use]
     pub fn with_health(mut self, health: Health) -> Self {
         self.health = health;
         self
     }
 
-    /// Answers `castor doctor`.
+    /// Enables `castor doctor`.
     #[must_use]
     pub fn with_doctor(mut self, doctor: Doctor) -> Self {
         self.doctor = Some(doctor);
         self
     }
 
-    /// Changes the documents of the cluster.
+    /// Enables changes to documents.
     #[must_use]
     pub fn with_documents(mut self, documents: Option<Documents>) -> Self {
         self.documents = documents;
         self
     }
 
-    /// Shows the second factors of people, and removes them.
+    /// Enables the administration of second factors.
     #[must_use]
     pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
         self.factors = factors;
         self
     }
 
-    /// Notices names that nobody has.
+    /// Enables the detection of unknown user names.
     #[must_use]
     pub fn with_account_sources(mut self, sources: &ReloadableList<dyn Authenticator>) -> Self {
         self.account_sources = sources.clone();
         self
     }
 
-    /// Knows whom the help desk may not help.
+    /// Enables role lookups, which keep the help desk from acting on privileged users.
     #[must_use]
     pub fn with_chain(mut self, chain: &AuthenticatorChain) -> Self {
         self.chain = Some(chain.clone());
         self
     }
 
-    /// Shows the SAML applications, and what they learn of people.
+    /// Enables the list of SAML SPs and the preview of their attributes.
     #[must_use]
     pub fn with_saml(mut self, report: SamlReportFn, preview: SamlPreviewFn) -> Self {
         self.saml = Some(report);
@@ -297,25 +297,25 @@ impl Admin {
         self
     }
 
-    /// Shows the metadata of the identity provider, and fetches the copies that federations have of it.
+    /// Enables the endpoints for the IdP metadata and its copies in federations.
     #[must_use]
     pub fn with_federation(mut self, saml: SamlIdp, outbound: OutboundClient) -> Self {
         self.federation = Some(federation::FederationClient { saml, outbound });
         self
     }
 
-    /// The SAML applications that this node knows.
+    /// Returns the SAML SPs that this node knows.
     pub(crate) fn service_providers(&self) -> Vec<ServiceProviderInfo> {
         let report = self.saml.as_ref().map(|report| report());
         report.unwrap_or_default().applications
     }
 
-    /// The status of this node and its peers.
+    /// Returns the status of this node and its peers.
     pub(crate) async fn status(&self) -> NodeStatus {
         self.health.status().await
     }
 
-    /// The API below `/admin/v1`, for clients that pass `access`.
+    /// Returns the routes below `/admin/v1`, protected by `access`.
     pub fn router(&self, access: AdminAccess) -> Router {
         Router::new()
             .route("/admin/v1/status", get(api::status))
@@ -389,7 +389,7 @@ impl Admin {
             ))
     }
 
-    /// What the help desk needs.
+    /// Returns the routes that the help desk may use.
     fn help_desk_routes() -> Router<Self> {
         Router::new()
             .route("/admin/v1/factors", get(factors::list))
@@ -412,7 +412,7 @@ impl Admin {
             .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
     }
 
-    /// What the socket of the help desk serves.
+    /// Returns the router of the help desk socket.
     pub fn help_desk_router(&self) -> Router {
         Self::help_desk_routes()
             .route("/admin/v1/status", get(help_desk::status))

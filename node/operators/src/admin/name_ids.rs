@@ -1,4 +1,4 @@
-//! The endpoint that takes over the persistent names which another identity provider has given out.
+//! The endpoint that imports the persistent `NameID`s issued by another IdP.
 
 use axum::Json;
 use axum::extract::{Extension, State};
@@ -17,18 +17,15 @@ use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_user::name::to_nfc;
 
-/// Most bytes of names in one request.
 pub(super) const MAX_BODY_BYTES: usize = 16 << 20;
 
-/// Names to take over.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NameIdImportRequest {
     names: Vec<ImportedNameId>,
-    /// Removes them instead.
+    /// Removes the ids instead of importing them.
     #[serde(default)]
     remove: bool,
-    /// Changes nothing.
     #[serde(rename = "trial", default)]
     dry_run: bool,
 }
@@ -43,7 +40,7 @@ pub(super) async fn post(
         Ok(documents) => documents.clone(),
         Err(response) => return *response,
     };
-    // In a task of its own: the record must have the change even if the client has gone.
+    // Use a separate task, so that the change is audited even if the client disconnects.
     let job = tokio::spawn(async move { admin.import_name_ids(&documents, &actor, request).await });
     match job.await {
         Ok(Ok(changed)) => Json(NameIdsImported { changed }).into_response(),
@@ -53,7 +50,7 @@ pub(super) async fn post(
 }
 
 impl Admin {
-    /// Returns how many names have changed.
+    /// Returns the number of changed ids.
     async fn import_name_ids(
         &self,
         documents: &Documents,

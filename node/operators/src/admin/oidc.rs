@@ -1,4 +1,5 @@
-//! The endpoints for the keys of the OpenID Connect provider, and for what applications need to know.
+//! The endpoints for the signing keys of the OIDC provider, and for the settings that its clients
+//! need.
 
 use axum::Json;
 use axum::extract::{Extension, Query, State};
@@ -20,12 +21,11 @@ use castor_cluster::documents::{Documents, OIDC_KEY, Precondition};
 use castor_ops::audit::AuditAction;
 use castor_services::connect;
 
-/// Most client ids that a message names.
 const MAX_LISTED_CLIENTS: usize = 20;
-/// Longest name of a key. Keys of other servers keep theirs.
+/// Generous, because imported keys keep their ids.
 const MAX_KID_BYTES: usize = 128;
 
-/// The keys that this node can open.
+/// Returns the keys that this node can decrypt.
 fn load_keys(documents: &Documents) -> Vec<(StoredOidcKey, PrivateKey)> {
     let stored = documents.versions().read();
     let versions: Vec<DocumentVersion> = stored.by_kind(OIDC_KEY).cloned().collect();
@@ -61,11 +61,10 @@ pub(super) async fn show_provider(State(admin): State<Admin>) -> Response {
     Json(admin.oidc_provider()).into_response()
 }
 
-/// Selects an application.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClientQuery {
-    /// Its client id, or the id of its definition.
+    /// A client id or the id of a definition.
     id: String,
 }
 
@@ -96,7 +95,7 @@ pub(super) async fn show_client(
     error_response(StatusCode::NOT_FOUND, message)
 }
 
-/// `POST /admin/v1/oidc/keys`: adds a key. The first one of its kind signs at once.
+/// `POST /admin/v1/oidc/keys`: adds a key. The first key of its type becomes active immediately.
 pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -136,7 +135,8 @@ pub(super) async fn add(
         .await
 }
 
-/// `POST /admin/v1/oidc/keys/activate`: signs with this key from now on. The former one of its kind stays published.
+/// `POST /admin/v1/oidc/keys/activate`: makes a key the signing key of its type. The previous one
+/// stays published.
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -164,7 +164,7 @@ pub(super) async fn activate(
         .await
 }
 
-/// `POST /admin/v1/oidc/keys/retire`: removes a key that does not sign any more.
+/// `POST /admin/v1/oidc/keys/retire`: removes an inactive key.
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -203,7 +203,7 @@ fn no_such_key(kid: &str) -> Response {
 }
 
 impl Admin {
-    /// What the provider calls itself, and whether it can sign.
+    /// Returns the endpoints of the provider, and whether it has an active key.
     pub(crate) fn oidc_provider(&self) -> OidcProvider {
         let keys = self.documents.as_ref().map(load_keys).unwrap_or_default();
         OidcProvider {
@@ -214,7 +214,7 @@ impl Admin {
         }
     }
 
-    /// Creates an RSA key that signs, unless there is a key already.
+    /// Creates an active RSA key, unless there is a key already.
     pub(crate) async fn create_first_oidc_key(&self, actor: &Actor) -> Result<(), Box<Response>> {
         let documents = self.documents()?;
         if !load_keys(documents).is_empty() {
@@ -247,7 +247,8 @@ impl Admin {
         .await
     }
 
-    /// All applications that speak OpenID Connect or OAuth 2. The secret of one in a file stays there.
+    /// Returns all OIDC and OAuth 2 clients. Secrets are omitted for clients that are defined in
+    /// files.
     pub(super) fn oidc_clients(&self) -> Vec<OidcClient> {
         let snapshot = self.services.snapshot();
         let clients = snapshot.iter().filter_map(|service| {

@@ -1,4 +1,5 @@
-//! What an operator decides on one node during an outage: to start alone, to recover the voters, and to accept MFA without the quorum.
+//! Emergency operations on a single node: starting alone, recovering the voters, and accepting MFA
+//! without a quorum.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use castor_ops::audit::AuditAction;
 use castor_ops::replica;
 use castor_web::routing::{get, post};
 
-/// Longer than the default of `cluster.bootstrap_wait`, which a node that has just started still waits.
+/// Longer than the default of `cluster.bootstrap_wait`, which still applies to a node that has just
+/// started.
 const READY_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) fn routes() -> Router<Admin> {

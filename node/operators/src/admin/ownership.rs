@@ -1,4 +1,4 @@
-//! Second factors of people who have another name, or none any more.
+//! Finds and repairs the MFA records of renamed and deprovisioned users.
 
 use std::collections::BTreeMap;
 
@@ -23,37 +23,35 @@ use castor_sso::factors::{MfaManager, MfaRecord, MoveFactorsError, account_sourc
 use castor_user::{TypedName, UserKey, UserName};
 use castor_web::routing::{get, post};
 
-/// Most people in one answer: each takes a question to every directory.
+/// Small, because each user costs a query to every directory.
 pub(super) const PAGE_SIZE: usize = 200;
 
-/// Which part of the people, sorted by name.
+/// Selects a page of the users, which are sorted by name.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PageCursor {
-    /// Only those behind this name.
+    /// The page starts after this name.
     #[serde(default)]
     pub(super) after: String,
 }
 
-/// People by their names.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UserListRequest {
     pub(super) users: Vec<String>,
 }
 
-/// An old name and the present one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MoveFactorsRequest {
     from: String,
     to: String,
-    /// Also if somebody can still sign in with the old name.
+    /// Moves the factors even if the old name can still log in.
     #[serde(default)]
     force: bool,
 }
 
-/// A source that cannot say who has left.
+/// An account source cannot determine which users still exist.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OwnerLookupError {
     #[error(
@@ -69,7 +67,6 @@ pub(super) enum OwnerLookupError {
 }
 
 impl Admin {
-    /// What operators do for people with other names.
     pub(super) fn ownership_routes() -> Router<Self> {
         Router::new()
             .route("/admin/v1/factors/owners", get(list))
@@ -80,7 +77,7 @@ impl Admin {
             .route("/admin/v1/consents/clean", post(consents::clean))
     }
 
-    /// Who has the name of a record, and their id.
+    /// Returns the ownership of a record, and the account id of the current holder of its name.
     async fn check_ownership(
         &self,
         record: &MfaRecord,
@@ -89,7 +86,8 @@ impl Admin {
             .await
     }
 
-    /// Who has the name of a person whose id was `owner`, and their id.
+    /// Checks whether a name still belongs to the account `owner`. Also returns the account id of
+    /// its current holder.
     pub(super) async fn check_name_ownership(
         &self,
         (user, owner): (&str, &str),
@@ -118,7 +116,7 @@ impl Admin {
             let trace = source.trace_account(user, owner).await;
             let trace = trace.ok_or_else(unavailable_error)?;
             if trace.has_name && holder_id.is_none() {
-                // Such as somebody whom the filter leaves out for a while.
+                // For example, a user whom the directory filter temporarily excludes.
                 return Ok((OwnerStatus::Same, None));
             }
             current_name = current_name.or(trace.current_name.map(String::from));
@@ -137,7 +135,7 @@ impl Admin {
             _ if is_same => OwnerStatus::Same,
             (Some(current_name), _) => OwnerStatus::Renamed(current_name),
             (None, Some(_)) => OwnerStatus::Other,
-            // Only their provider knows whether they have left.
+            // Only the external IdP knows whether such a user still exists.
             (None, None) if source.is_empty() && self.is_upstream_user(user) => OwnerStatus::Same,
             (None, None) if source.is_empty() => OwnerStatus::GoneWithoutId,
             (None, None) if is_configured => OwnerStatus::Gone,
@@ -146,8 +144,11 @@ impl Admin {
         Ok((owner, holder_id.flatten()))
     }
 
-    /// Before the factors under a name are removed for its present owner: those of the person who had the name before follow that
-    /// one to the new name. Returns the [mark](MfaRecord::fingerprint) of the record that is left, if the operator has `seen` the last one.
+    /// Prepares a reset. If the factors under the name belong to a previous holder who was renamed,
+    /// they are moved to that user's new name.
+    ///
+    /// Returns the record version that the reset should expect: that of the remaining record after
+    /// a move, otherwise `expected_version`.
     pub(super) async fn move_factors_of_renamed_owner(
         &self,
         factors: &MfaManager,
@@ -177,7 +178,8 @@ impl Admin {
         Ok(expected_version.map(|_| remaining.fingerprint()))
     }
 
-    /// The id of somebody who can sign in with this name; empty if it is not known.
+    /// Returns the account id of a user who can log in with this name, or an empty string if the id
+    /// is unknown.
     async fn find_account_id(&self, name: &str) -> Result<String, Box<Response>> {
         let refuse = |code, message| Err(Box::new(error_response(code, message)));
         for source in &self.account_sources {
@@ -218,7 +220,8 @@ impl Admin {
         }
     }
 
-    /// Whether nobody can sign in with the old name. The password alone would do for whoever has it.
+    /// Checks that the old name can no longer log in. After the move, that login would need only
+    /// the password.
     async fn check_old_name_unused(
         &self,
         (from, to): (&str, &str),
@@ -252,7 +255,8 @@ impl Admin {
         Ok(())
     }
 
-    /// The records of these people for whom `is_meant` holds, with the ids that their sources tell.
+    /// Returns the records of `users` whose ownership matches `predicate`, each with the current
+    /// account id.
     async fn select_records(
         &self,
         users: &[String],
@@ -279,7 +283,7 @@ pub(super) fn lookup_error_response(error: &OwnerLookupError) -> Response {
     error_response(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 
-/// `GET /admin/v1/factors/owners`: whose factors are under a name that is not theirs.
+/// `GET /admin/v1/factors/owners`: MFA records whose user name no longer belongs to their owner.
 pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -332,7 +336,8 @@ pub(super) async fn list(
     .into_response()
 }
 
-/// `POST /admin/v1/factors/clean`: removes what is left of people whom no source knows.
+/// `POST /admin/v1/factors/clean`: removes the factors and consents of users who exist in no
+/// account source.
 pub(super) async fn clean(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -364,7 +369,8 @@ pub(super) async fn clean(
     Json(FactorsCleaned { removed }).into_response()
 }
 
-/// `POST /admin/v1/factors/rebind`: people with other ids are the same people.
+/// `POST /admin/v1/factors/rebind`: confirms that users with changed account ids still own their
+/// factors.
 pub(super) async fn rebind(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -390,7 +396,7 @@ pub(super) async fn rebind(
     Json(FactorsRebound { rebound }).into_response()
 }
 
-/// `POST /admin/v1/factors/move`: the factors under one name belong to the person who has another one.
+/// `POST /admin/v1/factors/move`: moves factors from a user's old name to the new one.
 pub(super) async fn move_factors(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -413,7 +419,7 @@ pub(super) async fn move_factors(
     {
         return *response;
     }
-    // `id_of` has confirmed the new name, if its source can be searched.
+    // `find_account_id` has confirmed the new name, if its source can be searched.
     let [from, to] = &[from, to].map(|name| UserName::from_stored(name.as_str()));
     match factors.move_record((from, to), &id, &actor.identity).await {
         Ok(Ok(())) => {

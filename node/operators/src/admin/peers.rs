@@ -1,4 +1,5 @@
-//! Asks all nodes for what each of them knows alone: refusals and audit events since its start.
+//! Queries all nodes for data that is not replicated, such as their recent refusals and audit
+//! events.
 
 use std::time::Duration;
 
@@ -9,11 +10,10 @@ use serde::de::DeserializeOwned;
 use super::{Admin, AdminError};
 use castor_cluster::peer_query::PeerQueries;
 
-/// How long a node may take.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Admin {
-    /// Asks the other nodes, and answers them.
+    /// Enables queries to peers, and registers the handlers for theirs.
     #[must_use]
     pub fn with_peer_queries(mut self, queries: Option<PeerQueries>) -> Self {
         if let Some(queries) = &queries {
@@ -24,7 +24,7 @@ impl Admin {
         self
     }
 
-    /// The answers of the other nodes, and the names of those that gave none.
+    /// Returns the responses of the peers, and the names of those that did not respond.
     pub(super) async fn query_peers<A: DeserializeOwned + Send + 'static>(
         &self,
         topic: &'static str,

@@ -1,11 +1,12 @@
-//! What the OpenID Connect provider calls itself, and its addresses, for people who connect applications.
+//! The issuer and endpoints of the OIDC provider, for operators who configure clients.
 
 use castor_api::oidc::OidcEndpoints;
 use castor_config::Config;
 use castor_oidc_provider::OidcIssuer;
 use castor_web::paths::{OIDC_AUTHORIZE, OIDC_JWKS, OIDC_LOGOUT, OIDC_TOKEN, OIDC_USERINFO};
 
-/// The same as in the discovery document; `None` if neither `http.public_url` nor `oidc.issuer` is set.
+/// Returns the same URLs as the discovery document, or `None` if neither `http.public_url` nor
+/// `oidc.issuer` is set.
 pub(super) fn oidc_endpoints(config: &Config) -> Option<OidcEndpoints> {
     let issuer = OidcIssuer::from_config(config)?;
     let url = |paths: &[&str]| issuer.url(paths.first().copied().unwrap_or_default());

@@ -1,9 +1,10 @@
-//! Finds out for the support desk why requests were refused: by person, application, time or reference.
+//! Searches refused requests by user, service, time or reference.
 //!
-//! Each node knows its own refusals since its start, so the node that is asked asks the others.
+//! Each node keeps only its own refusals since its start, so the queried node collects them from
+//! its peers.
 //!
-//! *Security*: the help desk gets the refusals of somebody who calls, and never those of people who may see or change more. It
-//! learns no addresses of clients, and nothing about directories.
+//! *Security*: the help desk can look up the refusals of a caller, but never those of users with
+//! more privileges. It sees no client addresses and no details about directories.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,22 +30,21 @@ use castor_services::connect;
 use castor_user::UserKey;
 use castor_util::clock;
 
-/// Refusals in one answer: the default, then the maximum.
+/// The default number of refusals in a response.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 4_000;
 
-/// The subject of the question to other nodes.
 const QUERY_TOPIC: &str = "refusals";
-/// Most bytes in the answer of one node.
+/// The size limit for the response of one node.
 const MAX_RESPONSE_BYTES: usize = 512 << 10;
-/// The commands in advice that the socket of the help desk serves.
+/// The commands in advice texts that the help desk may run.
 const HELP_DESK_COMMANDS: [&str; 4] = ["factors show", "factors reset", "factors pass", "throttle"];
 
 fn effective_limit(query: &RefusalQuery) -> usize {
     query.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT)
 }
 
-/// Describes the search for the audit record, with the name of the person as it may stand there.
+/// Describes the query for the audit log. `user` must already be masked if necessary.
 fn describe_query(query: &RefusalQuery, user: Option<String>) -> String {
     let ago = |seconds: Option<u64>| seconds.map(|seconds| format!("{seconds}s"));
     let fields = [
@@ -65,13 +65,13 @@ fn describe_query(query: &RefusalQuery, user: Option<String>) -> String {
     }
 }
 
-/// Whether everything but the person fits.
+/// Checks all criteria except the user.
 fn matches_query(query: &RefusalQuery, entry: &RecentRefusal, now: jiff::Timestamp) -> bool {
     let age = now.duration_since(entry.when);
     let duration =
         |seconds: u64| SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
     let details = &entry.details;
-    // An application with OpenID Connect may be known by its client id, and not by the address that it sent.
+    // An OIDC client may be searched by its client id instead of the URI that it sent.
     let urls = [&details.service, &details.issued_for, &details.detail];
     query.since.is_none_or(|since| age <= duration(since))
         && query.until.is_none_or(|until| age >= duration(until))
@@ -84,7 +84,7 @@ fn matches_query(query: &RefusalQuery, entry: &RecentRefusal, now: jiff::Timesta
             .is_none_or(|reference| matches_reference(reference.trim(), entry))
 }
 
-/// Whether somebody means this refusal, however they write the digits.
+/// Matches the request id, or the short reference with any spacing and dashes.
 fn matches_reference(reference: &str, entry: &RecentRefusal) -> bool {
     let digits = |text: &str| {
         text.chars()
@@ -106,7 +106,7 @@ impl Admin {
         });
     }
 
-    /// The refusals of this node, as many as fit into an answer.
+    /// Returns as many of this node's refusals as fit into a response.
     async fn local_refusal_page(&self, query: &RefusalQuery) -> Result<RefusalList, AdminError> {
         let limit = effective_limit(query);
         let extended = RefusalQuery {
@@ -131,8 +131,8 @@ impl Admin {
         })
     }
 
-    /// The refusals of all nodes that fit and that `helper` may see, newest first; `None` if the help desk names neither a
-    /// person nor a reference.
+    /// Returns the matching refusals of all nodes that `agent` may see, newest first. Returns
+    /// `None` if a help desk query has neither a user nor a reference.
     pub(crate) async fn visible_refusals(
         &self,
         agent: &SupportAgent,
@@ -162,9 +162,10 @@ impl Admin {
         Ok(Some(results))
     }
 
-    /// Whether the help desk may see refusals of somebody, by the name that they have typed; `None` if Castor cannot tell.
+    /// Returns whether the help desk may see the refusals for a name as typed at login, or `None`
+    /// if that cannot be determined.
     async fn help_desk_may_see_typed_name(&self, typed: &str) -> Option<bool> {
-        // Such refusals concern nobody who is known.
+        // Such refusals concern no known user.
         if typed.is_empty() || is_mask(typed) {
             return Some(true);
         }
@@ -172,7 +173,7 @@ impl Admin {
         let typed = config.authn.parse_typed_name(typed);
         let typed = typed.as_str();
         let mut user = typed.to_owned();
-        // People may type another name than the one that counts, or in other letters.
+        // Users may type an alias or another spelling of their canonical name.
         for name in [typed, UserKey::new(typed).as_str()] {
             if let Some(chain) = &self.chain
                 && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
@@ -184,9 +185,11 @@ impl Admin {
         self.is_unprivileged(&user).await
     }
 
-    /// Whether the help desk may see the sessions that have this user name, and the refusals; `None` if Castor cannot tell.
+    /// Returns whether the help desk may see the sessions and refusals of this user, or `None` if
+    /// that cannot be determined.
     pub(crate) async fn help_desk_may_see(&self, user: &str) -> Option<bool> {
-        // *Security*: at the login, the name in a session may stand for another account. Neither may be an operator's.
+        // *Security*: at login, the name in a session may resolve to another account. Neither
+        // account may be an operator's.
         match self.is_unprivileged(user).await? {
             true => self.help_desk_may_see_typed_name(user).await,
             false => Some(false),
@@ -214,7 +217,7 @@ impl Admin {
             merged.more |= other.more;
             merged.refusals.extend(other.refusals);
         }
-        // All dates have the same form.
+        // All timestamps have the same format, so they sort as text.
         merged
             .refusals
             .sort_by(|refusal, other| other.when.cmp(&refusal.when));
@@ -228,7 +231,7 @@ impl Admin {
         Ok(merged)
     }
 
-    /// Says what an application with OpenID Connect should have sent in place of its client id or redirect URI.
+    /// Adds advice for an OIDC client that sent an unknown client id or redirect URI.
     fn explain_client_error(&self, refusal: &mut RefusalRecord) {
         let requested = refusal.application.as_deref().unwrap_or_default();
         if refusal.reason != RefusalReason::NotRegistered.name() || requested.is_empty() {
@@ -251,7 +254,7 @@ impl Admin {
                 client.name
             );
         } else if !requested.contains(':') {
-            // Addresses and entity ids have a colon.
+            // URLs and entity ids contain a colon.
             refusal.explanation =
                 "No definition has this client id. Correct it in the client's settings, or \
                  register the client with `castor oidc add`."
@@ -259,7 +262,7 @@ impl Admin {
         }
     }
 
-    /// The refusals of this node that fit, newest first.
+    /// Returns the matching refusals of this node, newest first.
     pub fn local_refusals(&self, query: &RefusalQuery) -> Vec<RefusalRecord> {
         let now = clock::timestamp(self.handle.wall_now());
         let user = query.user.as_ref();
@@ -288,8 +291,8 @@ impl Admin {
                 refusal.user = Some((*user).clone());
                 return Some(refusal);
             }
-            // The cluster forgets a ticket some seconds after its end, but a session remembers the last of each
-            // application.
+            // The cluster forgets a ticket a few seconds after it expires, but a session remembers
+            // the last ticket of each service.
             let issued_at = tickets.get(refusal.ticket.as_ref()?)?;
             let refused_at = u64::try_from(entry.when.as_millisecond()).unwrap_or_default();
             refusal.user = Some((*user).clone());
@@ -299,8 +302,8 @@ impl Admin {
         results.take(effective_limit(query)).collect()
     }
 
-    /// What a search looks through, newest first. Attributes are held back all day, so such responses are shown only to those
-    /// who ask about something certain.
+    /// Returns the entries to search, newest first. Withheld attributes are routine, so they are
+    /// included only if the query names a user, a service or a reference.
     fn search_candidates(&self, query: &RefusalQuery) -> Vec<Arc<RecentRefusal>> {
         if query.attributes {
             return self.audit.releases();
@@ -313,7 +316,7 @@ impl Admin {
             );
             entries.sort_by_key(|entry| std::cmp::Reverse(entry.when));
         }
-        // A refusal of the same request says more than its page.
+        // Error pages are a fallback, because a refusal of the same request has more detail.
         if let Some(reference) = &query.reference
             && !entries
                 .iter()
@@ -324,7 +327,7 @@ impl Admin {
         entries
     }
 
-    /// The masked tickets that the sessions of a person remember, with the name and the date of issue.
+    /// Returns the masked ids and issue times of the tickets that a user's sessions remember.
     fn recent_tickets(&self, user: &str) -> HashMap<String, WallMs> {
         let store = self.handle.store();
         let sessions = store.sessions_of(user).into_iter();
@@ -360,7 +363,7 @@ impl Admin {
     }
 }
 
-/// A refusal without the address of the client, and without the details for those who run Castor.
+/// Removes the client address and the details that are meant for administrators.
 fn redact_for_help_desk(refusal: RefusalRecord) -> RefusalRecord {
     let mut reasons = RefusalReason::ALL.iter();
     let reason = reasons.find(|reason| reason.name() == refusal.reason);
@@ -380,7 +383,7 @@ fn redact_for_help_desk(refusal: RefusalRecord) -> RefusalRecord {
     }
 }
 
-/// The same advice without the sentences that name a command which the help desk may not run.
+/// Removes the sentences that mention a command which the help desk may not run.
 fn strip_admin_commands(text: &str) -> String {
     let sentences = text.split_inclusive(". ");
     let allowed: String = sentences
@@ -401,10 +404,10 @@ fn has_admin_command(text: &str) -> bool {
     })
 }
 
-/// What happened and what to do, with the name and the address in the commands.
+/// Substitutes the user name and the service URL into the commands of the explanation.
 fn render_advice(refusal: &RefusalRecord) -> String {
     let user = refusal.user.as_deref();
-    // Only the throttle takes a mask in place of a name.
+    // Only the throttle commands accept a mask instead of a name.
     let is_throttled = refusal.reason == RefusalReason::Throttled.name();
     let user = user.filter(|user| is_throttled || !is_mask(user));
     let substitute = |word: &str| {
@@ -434,7 +437,7 @@ fn render_advice(refusal: &RefusalRecord) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-/// A text as one argument for a shell; `None` if no shell takes it as one. A stranger may have typed it.
+/// Quotes untrusted text as one shell argument. Returns `None` if that cannot be done safely.
 fn shell_quote(text: &str) -> Option<String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "@%+=:,./_-".contains(c);
     if text.is_empty()
@@ -449,7 +452,7 @@ fn shell_quote(text: &str) -> Option<String> {
     })
 }
 
-/// `GET /admin/v1/refusals`: those of all nodes.
+/// `GET /admin/v1/refusals`: searches the refusals of all nodes.
 pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(agent): Extension<SupportAgent>,

@@ -1,4 +1,4 @@
-//! The endpoints for the SAML identity provider: its keys, and the applications that this node knows.
+//! The endpoints for the keys of the SAML IdP, and for the SPs that this node knows.
 
 use std::sync::Arc;
 
@@ -25,17 +25,17 @@ use castor_services::registry::RegistrySnapshot;
 use castor_user::User;
 use castor_user::attributes::Attributes;
 
-/// Says which SAML applications this node knows.
+/// Returns the SAML SPs that this node knows.
 pub type SamlReportFn = Arc<dyn Fn() -> SamlReport + Send + Sync>;
 
-/// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
+/// Returns what an SP with this definition would receive about a user, or `None` if it would get no
+/// response. May block.
 pub type SamlPreviewFn = Arc<
     dyn Fn(&Arc<RegisteredService>, &str, &User) -> Result<Option<SamlPreview>, SpLookupError>
         + Send
         + Sync,
 >;
 
-/// Somebody at a SAML application.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SamlPreviewRequest {
@@ -53,14 +53,13 @@ pub(super) struct NewSamlKey {
     private_key: String,
 }
 
-/// Selects a key.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SamlKeyRequest {
     id: String,
 }
 
-/// The keys that this node can open, by their ids.
+/// Returns the keys that this node can decrypt, with their ids.
 fn load_keys(documents: &Documents) -> Vec<(String, StoredSamlKey)> {
     let stored = documents.versions().read();
     let versions: Vec<_> = stored.by_kind(SAML_KEY).cloned().collect();
@@ -109,7 +108,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
     Json(body).into_response()
 }
 
-/// `POST /admin/v1/saml/keys`: adds a key. The first one signs at once.
+/// `POST /admin/v1/saml/keys`: adds a key. The first key becomes active immediately.
 pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -144,7 +143,8 @@ pub(super) async fn add(
         .await
 }
 
-/// `POST /admin/v1/saml/keys/activate`: signs with this key from now on. The former one stays published.
+/// `POST /admin/v1/saml/keys/activate`: makes a key the signing key. The previous one stays
+/// published.
 pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -170,7 +170,7 @@ pub(super) async fn activate(
         .await
 }
 
-/// `POST /admin/v1/saml/keys/retire`: removes a key that does not sign any more.
+/// `POST /admin/v1/saml/keys/retire`: removes an inactive key.
 pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -207,7 +207,7 @@ pub(super) async fn retire(
         .await
 }
 
-/// `POST /admin/v1/saml/trial`: what an application would be told of a person. Changes nothing.
+/// `POST /admin/v1/saml/trial`: previews what an SP would receive about a user.
 pub(super) async fn preview(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -228,7 +228,7 @@ pub(super) async fn preview(
         let snapshot = admin.services.snapshot();
         admin.preview_saml_response(&snapshot, &application, &user)
     });
-    // There is none if the application is not set up.
+    // There is no result if the SP is not registered.
     let result = job.await.ok().flatten();
     Json(result.unwrap_or_default()).into_response()
 }
@@ -239,8 +239,9 @@ fn no_such_key(id: &str) -> Response {
 }
 
 impl Admin {
-    /// What a SAML application would be told of a person, by the first definition whose metadata has it. `None` if none
-    /// has, or the identity provider is not set up. Blocking.
+    /// Previews what an SP would receive about a user, under the first definition whose metadata
+    /// contains the SP. Returns `None` if there is no such definition, or the IdP is not
+    /// configured. May block.
     pub(crate) fn preview_saml_response(
         &self,
         snapshot: &RegistrySnapshot,
@@ -264,7 +265,8 @@ impl Admin {
         }
     }
 
-    /// The name of an application whose definition wants one of the keys that go, and none of those that are left.
+    /// Returns the name of a service that accepts one of the `retired` keys but none of the
+    /// `remaining` ones.
     fn find_dependent_service(
         &self,
         retired: &[(String, StoredSamlKey)],
@@ -309,7 +311,7 @@ impl Admin {
         }
     }
 
-    /// Saves or removes keys that sign for a protocol, and records each.
+    /// Saves or removes the signing keys of a protocol, and audits each change.
     pub(super) async fn save_signing_keys(
         &self,
         documents: &Documents,
@@ -331,7 +333,7 @@ impl Admin {
             let resource = format!("{}, version {}", version.id().key, version.stamp());
             self.audit_action(actor, action, resource);
         }
-        // The response lists the stored keys, which is right while they are loaded, too.
+        // The response lists the stored keys, so it is correct even if they are still being loaded.
         documents.wait_until_applied().await.ok();
         Ok(())
     }

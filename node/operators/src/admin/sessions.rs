@@ -1,7 +1,7 @@
-//! Finds and ends sessions, for every interface of operators.
+//! Finds and ends sessions, for the admin API, the actuator and the console.
 //!
-//! The replica of this node has all sessions. Those of a person, or with a handle, are found at once; any other search
-//! walks through the store. People never see a ticket id: a session is named by its handle.
+//! The local replica has all sessions. A search by user or handle is a direct lookup, and any other
+//! search scans the store. Operators never see a ticket id: sessions are identified by handles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,53 +29,53 @@ use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason};
 use castor_user::name::is_equivalent;
 use castor_user::{SessionData, UserKey, UserName};
 
-/// Sessions in one answer: the default, then the maximum.
+/// The default number of sessions in a response.
 const DEFAULT_SESSION_LIMIT: usize = 100;
 pub const MAX_SESSION_LIMIT: usize = 10_000;
-/// Sessions that are ended at the same time; each waits for every other node.
+/// How many sessions are ended concurrently. Each waits for every peer.
 const TERMINATION_CONCURRENCY: usize = 32;
-/// How long a walk through the store waits for others.
 const SCAN_PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Selects sessions; a session must match every given field.
+/// Selects sessions. A session must match every given field. Fields marked `serde(skip)` are for
+/// internal use.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SessionFilter {
     /// Handle of the session.
     pub handle: Option<String>,
-    /// Name of the person, in any form of Unicode.
+    /// The user name, in any Unicode normalization form.
     pub user: Option<String>,
-    /// The name of the person without differences in spelling and case. Set only by the program.
+    /// The user name, ignoring case and spelling variants.
     #[serde(skip)]
     pub user_key: Option<UserKey>,
-    /// The session must belong to exactly this user. Set only by the program.
+    /// The session must belong to exactly this user.
     #[serde(skip)]
     pub owner: Option<UserName>,
-    /// The session must belong to one of these people. Set only by the program.
+    /// The session must belong to one of these users.
     #[serde(skip)]
     pub users: Option<Arc<BTreeSet<String>>>,
-    /// The same by user name and stable id. Set only by the program.
+    /// The session must belong to one of these pairs of user name and account id.
     #[serde(skip)]
     pub accounts: Option<Arc<BTreeSet<(String, String)>>>,
-    /// The handler that authenticated the person. Set only by the program.
+    /// The handler that authenticated the user.
     #[serde(skip)]
     pub handler: Option<String>,
-    /// The key that the session began under was removed. Set only by the program.
+    /// Selects sessions that were created under a key which has since been removed.
     #[serde(skip)]
     pub key_removed: bool,
-    /// The session began with a pass for a day. Set only by the program.
+    /// Selects sessions that were started with a day bypass code.
     #[serde(skip)]
     pub by_day_bypass: bool,
-    /// Not this session. Set only by the program.
+    /// Excludes this session.
     #[serde(skip)]
     pub except: Option<TicketKey>,
-    /// Part of the URL of a visited application.
+    /// A substring of the URL of a visited service.
     pub service: Option<String>,
-    /// Exact address at sign-in.
+    /// The exact client address at login.
     pub address: Option<String>,
-    /// Signed in at least this many seconds ago.
+    /// The minimum time since login, in seconds.
     pub older_than: Option<u64>,
-    /// Most sessions in the answer.
+    /// The maximum number of results.
     pub limit: Option<usize>,
 }
 
@@ -89,7 +89,7 @@ impl SessionFilter {
         }
     }
 
-    /// Whether it selects every session.
+    /// Returns whether none of the public criteria is set.
     pub(crate) fn is_empty(&self) -> bool {
         self.handle.is_none()
             && self.user.is_none()
@@ -98,9 +98,11 @@ impl SessionFilter {
             && self.older_than.is_none()
     }
 
-    /// The pending logins that end with these sessions: those of every user who loses all sessions, or all but the current one.
+    /// Returns revocations for the pending logins of every user who loses all sessions, or all but
+    /// the current one.
     fn revocations(&self) -> Vec<LoginRevocation> {
-        // A login of a name's previous owner fails at the account check, and must not end that of the new owner.
+        // A pending login of a name's previous owner fails the account check anyway, and that of
+        // the new owner must survive.
         let is_partial = self.accounts.is_some()
             || self.handle.is_some()
             || self.service.is_some()
@@ -115,7 +117,7 @@ impl SessionFilter {
             &self.users,
         ) {
             _ if is_partial => Vec::new(),
-            // The name is that of the session that stays.
+            // The name comes from the session that stays, so it is canonical.
             (Some(user), _) if self.except.is_some() => vec![LoginRevocation::for_user(user)],
             (Some(typed), _) => vec![LoginRevocation::for_typed_name(typed)],
             (None, Some(users)) => users
@@ -153,7 +155,7 @@ impl SessionFilter {
     }
 }
 
-/// A session of the replica.
+/// A decoded session from the replica.
 pub struct StoredSession {
     pub(crate) entry: Entry,
     pub(crate) body: TicketBody,
@@ -229,21 +231,22 @@ fn is_live(entry: &Entry, body: &TicketBody, now: u64) -> bool {
 /// The result of a search.
 pub(crate) struct SessionMatches {
     pub(crate) sessions: Vec<StoredSession>,
-    /// How many sessions match; with [`SessionSelection::Any`] only as many as were needed.
+    /// The number of matches. With [`SessionSelection::Any`] the search stops early, so this is a
+    /// lower bound.
     pub(crate) total: usize,
     /// More sessions match than the limit allows.
     pub(crate) more: bool,
 }
 
-/// How many people are signed in, and how many of them signed in lately.
+/// The number of active sessions, and their recent logins.
 #[derive(Clone, Debug)]
 pub struct SessionActivity {
     pub(crate) sessions: usize,
-    /// Sign-ins of each of the last minutes, the present one first. Sessions that have ended are missing.
+    /// The current minute comes first. Sessions that have ended are not counted.
     pub(crate) logins_per_minute: [usize; 60],
 }
 
-/// Which sessions the result has when more match than the limit allows.
+/// Which sessions to return if more match than the limit allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionSelection {
     /// The most recently used; the search goes through all sessions.
@@ -253,7 +256,8 @@ pub enum SessionSelection {
 }
 
 impl Admin {
-    /// Does work that takes long, such as a walk through the store, on a blocking thread. Refuses it while others do.
+    /// Runs a long job, such as a scan of the store, on a blocking thread. Fails if too many are
+    /// running.
     pub(crate) async fn run_scan<T: Send + 'static>(
         &self,
         work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
@@ -268,7 +272,7 @@ impl Admin {
         self.run_blocking(permit, work).await
     }
 
-    /// Looks up something on a blocking thread that takes only a moment, such as the sessions of a person.
+    /// Runs a short job, such as a lookup of a user's sessions, on a blocking thread.
     pub(crate) async fn run_lookup<T: Send + 'static>(
         &self,
         work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
@@ -339,8 +343,9 @@ impl Admin {
         .await
     }
 
-    /// Ends every session that the filter finds, up to its limit, and sends the logout requests. Goes on to the end
-    /// after the client has disconnected. If the filter selects all sessions of a user, the user's pending logins end too.
+    /// Ends the matching sessions, up to the filter's limit, and sends the logout requests.
+    /// Continues if the client disconnects. If the filter selects all sessions of a user, the
+    /// user's pending logins end too.
     pub async fn end_sessions(
         &self,
         actor: &Actor,
@@ -380,7 +385,7 @@ async fn revoke_logins(admin: &Admin, filter: &SessionFilter) -> Result<(), Tick
     Ok(())
 }
 
-/// Searches these sessions; all of them without `keys`.
+/// Searches the sessions in `keys`, or all sessions if it is `None`.
 fn search(
     handle: &ReplicationHandle,
     filter: &SessionFilter,
@@ -398,7 +403,7 @@ fn search(
             total += 1;
             more |= latest.len() == limit;
             latest.insert((session.entry.last_used, session.entry.key), session);
-            // Keeps memory within the limit: the session with the oldest use makes room.
+            // Bound the memory by dropping the least recently used session.
             if latest.len() > limit {
                 latest.pop_first();
             }
@@ -463,7 +468,8 @@ async fn end_all(admin: &Admin, actor: &Actor, found: SessionMatches) -> Termina
     result
 }
 
-/// Sends the logout requests of an ended session, without waiting for the applications. Returns the URLs of those that get one.
+/// Sends the logout requests of an ended session without waiting for responses. Returns the URLs of
+/// the notified services.
 fn notify_services(
     admin: &Admin,
     actor: &Actor,
@@ -499,7 +505,7 @@ fn notify_services(
 #[derive(Debug)]
 pub struct EndedSession {
     pub(crate) handle: String,
-    /// URLs of the applications that get a logout request.
+    /// The URLs of the services that get a logout request.
     pub(crate) notified_services: Vec<String>,
 }
 
@@ -507,7 +513,7 @@ pub struct EndedSession {
 #[derive(Debug, Default)]
 pub struct TerminationResult {
     pub sessions: Vec<EndedSession>,
-    /// How many of these not every node has confirmed.
+    /// The number of ended sessions that some node has not confirmed.
     pub(crate) unconfirmed: usize,
     /// More sessions match than the limit allows.
     pub more: bool,
@@ -515,7 +521,7 @@ pub struct TerminationResult {
 }
 
 impl TerminationResult {
-    /// Why not all sessions could be ended.
+    /// Returns an error message if not all sessions could be ended.
     pub fn failure(&self) -> Option<String> {
         let error = self.failure.as_ref()?;
         Some(match self.sessions.len() {

@@ -1,4 +1,4 @@
-//! Tests who may administer, and what administrators see and change, on a real replica.
+//! Tests the authorization and the operations of the admin API against a real replica.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -89,7 +89,7 @@ async fn fixture() -> Fixture {
     }
 }
 
-/// Sends logout requests; no service definition here covers any application.
+/// Starts single logout with an empty service registry.
 fn start_slo(node: &TestReplica, audit: &Audit) -> SingleLogout {
     let live = LiveConfig::new(Config::defaults().unwrap());
     let registry = node.metrics.registry();
@@ -407,7 +407,7 @@ async fn legacy_handle_finds_same_session() {
 async fn scan_limit_does_not_block_lookup_by_user() {
     let fixture = fixture().await;
     let socket = fixture.socket();
-    // As some keyboards write it: neither composed nor in single parts.
+    // Partly composed, as some keyboards produce it: neither NFC nor NFD.
     let mixed = "nguy\u{ea}\u{303}n";
     for user in ["jane", mixed] {
         fixture.create_session(user, "192.0.2.1").await;
@@ -504,7 +504,7 @@ async fn throttles_are_listed_cleared_and_audited() {
     let socket = fixture.socket();
     fail_logins(&fixture, "jane", "192.0.2.7", 5).await;
     fail_logins(&fixture, "joe", "192.0.2.8", 1).await;
-    // A source has her name, so the record may have it, too.
+    // The name is known to an account source, so the audit log does not mask it.
     fixture.admin.throttle.remember_name("jane");
     let path = "/admin/v1/throttles";
     let (code, body) = TestRequest::new("GET", path).send(&socket).await;

@@ -1,4 +1,4 @@
-//! Finds and clears counters of failed sign-ins, for every interface of operators.
+//! Finds and clears the counters of failed logins, for the admin API, the actuator and the console.
 
 use serde::Deserialize;
 
@@ -13,19 +13,18 @@ use castor_ops::audit::AuditAction;
 pub(crate) struct ThrottleQuery {
     /// The handle of the counter.
     pub(crate) handle: Option<String>,
-    /// Name of the person.
     pub(crate) user: Option<String>,
-    /// Address that the failed sign-ins came from.
+    /// The client address of the failed logins.
     pub(crate) address: Option<String>,
-    /// Also counters that refuse no sign-in yet. When clearing, everybody.
+    /// In a search, includes counters that block no login yet. When clearing, selects all counters.
     #[serde(default)]
     pub(crate) all: bool,
-    /// Most rows in the answer.
+    /// The maximum number of results.
     pub(crate) limit: Option<usize>,
 }
 
 impl ThrottleQuery {
-    /// Whether it selects by more than `all`.
+    /// Returns whether a handle, user or address is given.
     pub(crate) fn has_selector(&self) -> bool {
         self.handle.is_some() || self.user.is_some() || self.address.is_some()
     }
@@ -60,7 +59,6 @@ impl ThrottleQuery {
 }
 
 impl Admin {
-    /// Records that somebody looked for counters.
     pub(crate) async fn audit_throttle_search(&self, actor: &Actor, query: &ThrottleQuery) {
         let criteria = self.describe_throttle_query(query).await;
         self.audit_action(actor, AuditAction::ThrottlesListed, criteria);
@@ -74,7 +72,7 @@ impl Admin {
         redacted.describe()
     }
 
-    /// The counters that match; without `all` only those that refuse sign-ins now.
+    /// Returns the matching counters. Without `all`, only those that currently block logins.
     pub(crate) async fn find_throttles(
         &self,
         query: &ThrottleQuery,

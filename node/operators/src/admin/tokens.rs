@@ -1,4 +1,4 @@
-//! The list of hardware tokens: import, give, take back.
+//! The inventory of hardware tokens: import, assignment and removal.
 
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
@@ -23,7 +23,7 @@ use castor_sso::mail::{MfaEvent, MfaNotification};
 use castor_user::{TypedName, UserName};
 use castor_util::clock;
 
-/// Tokens of a maker.
+/// Tokens from a vendor's file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TokenImportRequest {
@@ -32,31 +32,26 @@ pub(super) struct TokenImportRequest {
     dry_run: bool,
 }
 
-/// Selects a token.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TokenChangeRequest {
     serial: String,
-    /// Who gets it.
+    /// The user to whom the token is assigned.
     user: Option<String>,
-    /// Even if nobody is known by this name.
+    /// Assigns the token even if the user is unknown.
     #[serde(default)]
     force: bool,
 }
 
-/// What an operator wants with a token.
 #[derive(Clone, Debug)]
 pub(crate) enum TokenOperation {
-    /// This person gets it.
     Assign(UserName),
-    /// It comes back.
     Unassign,
-    /// It leaves the list.
+    /// Removes the token from the inventory.
     Remove,
 }
 
 impl Admin {
-    /// The list of tokens.
     pub(crate) async fn list_hardware_tokens(
         &self,
         actor: &Actor,
@@ -66,8 +61,8 @@ impl Admin {
         Ok(self.run_scan(move |_| factors.list_tokens()).await??)
     }
 
-    /// Does what an operator wants with a token. Returns the person who has it, or had it. Goes on to the end after the client
-    /// has disconnected.
+    /// Applies an operation to a token, and returns its current or former holder. Continues if the
+    /// client disconnects.
     pub(crate) async fn change_token(
         &self,
         actor: &Actor,
@@ -166,7 +161,7 @@ pub(super) async fn list(
     }
 }
 
-/// `POST /admin/v1/factors/tokens/import`: takes tokens into the list.
+/// `POST /admin/v1/factors/tokens/import`: adds tokens to the inventory.
 pub(super) async fn import(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -245,7 +240,7 @@ pub(super) async fn assign(
         );
     }
     let problem = admin.check_reset_target(user.as_str()).await;
-    // Somebody without a factor is whom tokens are for.
+    // It is normal that the recipient of a token has no factor yet.
     let problem = problem.filter(|problem| !force && *problem != MfaUserError::NoFactor);
     if let Some(problem) = problem {
         let message =

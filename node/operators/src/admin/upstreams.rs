@@ -1,6 +1,6 @@
-//! The other providers at which people sign in: what the nodes have seen of them, and the results of trials.
+//! Reports the state of the external IdPs on all nodes, and the results of test logins.
 //!
-//! The browser of a trial returns to any node, so the asked one asks the others.
+//! After a test login the browser may return to any node, so the result is fetched by a peer query.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,11 @@ use castor_sso::sign_in::Sso;
 use castor_util::clock;
 use castor_web::routing::{get, post};
 
-/// The subjects of the questions of one node to the others.
 const STATES_TOPIC: &str = "upstreams";
 const TRIAL_TOPIC: &str = "upstream-trial";
-/// How long the other nodes may take.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What stands in the link of a trial.
+/// The id from the link of a test login.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TrialResultRequest {
@@ -35,7 +33,8 @@ struct TrialResultRequest {
 }
 
 impl Admin {
-    /// Shows the other providers, also to the other nodes. Call it after [`Self::with_peer_queries`].
+    /// Enables the endpoints and peer queries for external IdPs. Call it after
+    /// [`Self::with_peer_queries`].
     #[must_use]
     pub fn with_upstreams(mut self, sso: &Arc<Sso>) -> Self {
         if let Some(queries) = &self.peer_queries {
@@ -58,7 +57,7 @@ impl Admin {
             .route("/admin/v1/upstreams/trial", post(trial_result))
     }
 
-    /// What `castor doctor` judges.
+    /// Collects the data on external IdPs for `castor doctor`.
     pub(super) async fn upstream_diagnostics(&self) -> UpstreamDiagnostics {
         let Some(sso) = &self.sso else {
             return UpstreamDiagnostics::default();
@@ -95,7 +94,8 @@ impl Admin {
         diagnostics
     }
 
-    /// Whether a provider may give this name to somebody without an account. No source of accounts knows such people.
+    /// Returns whether an external IdP may give this name to a user without an account. No account
+    /// source knows such users.
     pub(super) fn is_upstream_user(&self, name: &str) -> bool {
         self.config
             .load()
@@ -105,7 +105,7 @@ impl Admin {
             .is_some()
     }
 
-    /// The result of a trial, from whichever node has it. Each is handed out once.
+    /// Takes the result of a test login from whichever node has it. Each result is returned once.
     async fn take_trial(&self, id: String) -> Option<UpstreamTrial> {
         if let Some(trial) = self.sso.as_ref()?.upstreams.take_trial(&id) {
             return Some(trial);
@@ -172,7 +172,7 @@ fn local_upstreams(sso: &Sso) -> NodeUpstreams {
     }
 }
 
-/// What keeps a definition from working with the providers that there are.
+/// Reports a definition that does not work with the configured IdPs.
 fn check_definition(sso: &Sso, service: &RegisteredService) -> Option<MisconfiguredDefinition> {
     let mut unknown = service.access.allowed_providers();
     unknown.retain(|name| sso.upstreams.find(name).is_none());

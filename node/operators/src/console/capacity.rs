@@ -1,4 +1,4 @@
-//! `/console/capacity`: whether the cluster has the right size, as `castor capacity` says it.
+//! `/console/capacity`: the advice of `castor capacity` on the size of the cluster.
 
 use axum::Router;
 use axum::response::Response;
@@ -25,9 +25,8 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/capacity";
-/// Width of a day in the plot. Its height is 100 %.
+/// The width of one day in the plot, which is 100 units high.
 const BAR_WIDTH: usize = 8;
-/// Fewer days make no plot.
 const MIN_PLOT_DAYS: usize = 3;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -69,7 +68,7 @@ async fn show(request: SignedInRequest) -> Response {
     )
 }
 
-/// The English words are those of the command. Other languages have a text for each key.
+/// The English text is shared with the command. Other languages have a message for each key.
 fn phrase_context(phrase: &AdvicePhrase) -> Value {
     context! {
         key => format!("capacity_{}", phrase.key),

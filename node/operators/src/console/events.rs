@@ -1,4 +1,4 @@
-//! `/console/events`: how often what happened, from the newest audit events of all nodes.
+//! `/console/events`: counts of the recent audit events of all nodes.
 
 use axum::Router;
 use axum::response::Response;
@@ -23,7 +23,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/events";
-/// Height of the plot, and the width of a step in it.
+/// The height of the plot and the width of one bar.
 const PLOT_SIZE: (usize, usize) = (60, 8);
 
 fn routes(console: &Console) -> Router<Console> {
@@ -45,7 +45,7 @@ async fn show(request: SignedInRequest) -> Response {
         .iter()
         .map(ToString::to_string)
         .collect();
-    // Each row of the table has ten steps of the plot.
+    // Each row of the table covers ten bars of the plot.
     let intervals = counts
         .histogram
         .chunks(10)

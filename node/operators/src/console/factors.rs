@@ -1,4 +1,5 @@
-//! `/console/factors`: who has which second factor, and a way back for people who have lost theirs.
+//! `/console/factors`: lists the second factors of users, and restores access for users who have
+//! lost theirs.
 
 use axum::Router;
 use axum::response::Response;
@@ -53,7 +54,7 @@ pub(super) const PATH: &str = "/factors";
 pub(super) const RESET_PATH: &str = "/factors/reset";
 pub(super) const BYPASS_PATH: &str = "/factors/pass";
 const TOKEN_PATH: &str = "/factors/token";
-/// Most people in the list; a search finds the others.
+/// Further users can be found by search.
 const MAX_ROWS: usize = 200;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -86,14 +87,14 @@ async fn list(request: SignedInRequest) -> Response {
     let doubt = doubt.and_then(|doubt| match doubt {
         MfaUserError::NoSuchUser => Some("factors_nobody"),
         MfaUserError::Unverifiable => Some("factors_unknown"),
-        // The button says that it only gives a pass.
+        // The button already explains that it only issues a bypass code.
         MfaUserError::NoFactor => None,
     });
     if let ([record], true) = (records.as_slice(), request.query.has("reset") && !is_nobody) {
         let row = row(&request, record);
         return request.render("factors_sure.html", context! { row, doubt });
     }
-    // A name that is nobody's is only worth a line if somebody has given it a pass.
+    // An unknown user is listed only if a bypass code was issued for the name.
     let visible = records
         .iter()
         .filter(|record| !is_nobody || record.is_protected());
@@ -117,7 +118,7 @@ async fn list(request: SignedInRequest) -> Response {
 
 pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
     let now = request.site.sso.replica.date_now();
-    // What most people have comes first.
+    // The most common factor comes first.
     let factors = Factor::BUILT_IN.into_iter().rev().flat_map(|factor| {
         let authenticators = kinds::for_factor(factor).authenticators(record).into_iter();
         authenticators.map(move |item| {
@@ -155,7 +156,6 @@ pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
 }
 
 impl SignedInRequest {
-    /// The operator, and whether they can help everybody.
     fn support_agent(&self) -> SupportAgent {
         SupportAgent {
             actor: self.actor(),
@@ -163,8 +163,8 @@ impl SignedInRequest {
         }
     }
 
-    /// The person in a form. The refusal is the answer if that is nobody, or the operator: whoever sits at their browser could
-    /// otherwise take over the account.
+    /// Returns the user in the form and the path to return to. Rejects an empty name and the
+    /// operator's own: an attacker at the operator's browser could otherwise take over the account.
     fn target_user(&self) -> Result<(TypedName, String), Box<Response>> {
         let user = self.form.single("user").ok().flatten().unwrap_or_default();
         let user = TypedName::new(user);
@@ -175,7 +175,7 @@ impl SignedInRequest {
         }
     }
 
-    /// Says why somebody got no help.
+    /// Redirects with a message that explains the error.
     fn help_desk_error(&self, return_path: &str, error: &HelpDeskError) -> Response {
         let (key, name) = match error {
             HelpDeskError::OwnAccount => ("factors_own", None),
@@ -191,7 +191,7 @@ impl SignedInRequest {
     fn change_error(&self, return_path: &str, error: &DocumentChangeError) -> Response {
         match error {
             DocumentChangeError::NotReady => self.flash_error(return_path, "factors_not_now", &[]),
-            // A fault of the installation, for an operator.
+            // A server problem, so show the technical reason.
             error => self.flash_error(
                 return_path,
                 "factors_refused",
@@ -200,7 +200,7 @@ impl SignedInRequest {
         }
     }
 
-    /// The address of everybody's own page, as a help desk reads it out.
+    /// Returns the absolute URL of the account page, for the help desk to pass on.
     fn account_url(&self) -> String {
         let public = self.site.admin.account_url();
         public.unwrap_or_else(|| {
@@ -211,14 +211,15 @@ impl SignedInRequest {
     }
 }
 
-/// `POST /console/factors/reset`: removes the factors of `user`. The answer shows the pass, and nothing else ever does.
+/// `POST /console/factors/reset`: removes the factors of `user`. The bypass code is shown only in
+/// this response.
 async fn reset(request: SignedInRequest) -> Response {
     let (ref user, return_path) = match request.target_user() {
         Ok(target) => target,
         Err(response) => return *response,
     };
     let name = |name: &str| [("name", name.to_owned())];
-    // A page that is loaded again must not take away what the person has set up since.
+    // Reloading the page must not remove factors that the user has enrolled since.
     let expected_version = request.form.single("seen").ok().flatten();
     let admin = &request.site.admin;
     if matches!(
@@ -244,7 +245,7 @@ async fn reset(request: SignedInRequest) -> Response {
     }
 }
 
-/// `POST /console/factors/pass`: gives `user` a pass for a day, or ends it with `end`.
+/// `POST /console/factors/pass`: issues a day bypass code to `user`, or revokes it with `end`.
 async fn day_bypass(request: SignedInRequest) -> Response {
     let (ref user, return_path) = match request.target_user() {
         Ok(target) => target,
@@ -283,7 +284,7 @@ async fn day_bypass(request: SignedInRequest) -> Response {
     }
 }
 
-/// `POST /console/factors/token`: gives `user` the token with the number `serial`.
+/// `POST /console/factors/token`: assigns the hardware token `serial` to `user`.
 async fn assign_token(request: SignedInRequest) -> Response {
     let (ref user, return_path) = match request.target_user() {
         Ok(target) => target,

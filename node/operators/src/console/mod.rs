@@ -1,12 +1,9 @@
-//! The console for operators in the browser, below `/console`.
+//! The web console for operators, below `/console`.
 //!
-//! | file | subject |
-//! |---|---|
-//! | [`role`] | who may use the console, and for what |
-//! | the others | one page each |
-//!
-//! A page is a file here, a template and two files with its texts in `templates/console`, and a line in [`PAGES`]. The module
-//! `site` signs people in and makes the frame. The module `admin` does the work and records who asked for it.
+//! The module [`role`] handles authorization, and each other module is one page. A page also has a
+//! template and two message files in `templates/console`, and an entry in [`PAGES`]. The module
+//! `site` handles the login and the page layout. The module `admin` performs and audits the
+//! operations.
 
 mod role;
 
@@ -32,30 +29,30 @@ use castor_sso::sign_in::Sso;
 use castor_web::WebError;
 use castor_web::routing::get;
 
-/// A request that was let in.
+/// An authenticated request to the console.
 type SignedInRequest = signed_in_request::SignedInRequest<Console>;
 
 /// A page of the console.
 struct ConsolePage {
-    /// Its name in the navigation: the text `nav_` and this name.
+    /// The navigation label has the message key `nav_{name}`.
     name: &'static str,
     /// Its path below `/console`.
     path: &'static str,
     /// Its templates, by name.
     templates: TemplateSources,
-    /// Its texts in English and German.
+    /// Its messages in English and German.
     messages: MessageSources,
-    /// Its routes, each with the whole path that [`Console::full_path`] gives.
+    /// Builds its routes, with full paths.
     routes: fn(&Console) -> Router<Console>,
 }
 
-/// The texts of all pages.
+/// The messages that all pages share.
 const SHARED_MESSAGES: MessageSources = [
     include_str!("../../templates/console/frame.en.toml"),
     include_str!("../../templates/console/frame.de.toml"),
 ];
 
-/// The path of the page about one user, to which other pages lead back.
+/// The path of the user page, to which other pages redirect.
 const USER_PATH: &str = "/user";
 
 /// The pages in the order of the navigation.
@@ -81,10 +78,10 @@ pub struct Console {
 }
 
 impl Console {
-    /// Puts the parts together.
+    /// Creates the console.
     ///
     /// # Errors
-    /// A built-in template or text is wrong, which the tests rule out.
+    /// Fails if a built-in template or message is invalid, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
         let pages = PAGES.iter().map(|page| (page.templates, page.messages));
         let resources: Vec<_> = pages
@@ -99,12 +96,12 @@ impl Console {
         })
     }
 
-    /// The whole path of a place within the console.
+    /// Prefixes `path` with the base path of the console.
     fn full_path(&self, path: &str) -> String {
         Site::full_path(self, path)
     }
 
-    /// The routes of all pages, for the listener of browsers.
+    /// Returns the routes of all pages, for the public listener.
     pub fn router(&self) -> Router {
         let mut router = Router::new().route(
             &self.full_path(pending_form::ROUTE),

@@ -26,7 +26,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
     routes,
 };
 
-/// Height of the plot of sign-ins, and the width of a minute in it.
+/// The height of the login plot and the width of one minute in it.
 const PLOT_SIZE: (usize, usize) = (40, 4);
 
 fn routes(console: &Console) -> Router<Console> {
@@ -71,8 +71,8 @@ async fn show(request: SignedInRequest) -> Response {
     )
 }
 
-/// What `castor doctor` finds without leaving this node. It names files that a node cannot use only by their number, so those
-/// of this node are added.
+/// Runs the checks of `castor doctor` that need no probe. They only count invalid files, so this
+/// node's file errors are appended.
 fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     let now = i64::try_from(request.site.sso.replica.date_now() / 1_000).unwrap_or(i64::MAX);
     let checks = doctor::run_checks(diagnostics, now).into_iter();
@@ -89,8 +89,8 @@ fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> 
     reported.chain(lines).collect()
 }
 
-/// Bars for these numbers, in a plot of this height, and with this width for each. They are one path, because an element for
-/// each would make the page large.
+/// Builds a bar chart as a single SVG path, because one element per bar would make the page large.
+/// `width` is the width of one bar.
 pub(super) fn bar_chart_path(
     counts: impl Iterator<Item = usize> + Clone,
     (height, width): (usize, usize),
@@ -124,7 +124,7 @@ fn activity_context(activity: &SessionActivity) -> Value {
     }
 }
 
-/// Every node, by name: any of them may answer the next request.
+/// Sorts the nodes by name, so that the order does not depend on which node serves the page.
 fn node_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     let status = &diagnostics.status;
     let infos: BTreeMap<&str, _> = (diagnostics.nodes.iter())
@@ -153,7 +153,6 @@ fn node_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     rows.collect()
 }
 
-/// Who reaches whom.
 fn matrix_rows(status: &NodeStatus) -> Vec<Value> {
     let name = |link| match link {
         LinkStatus::Same => "same",
@@ -167,7 +166,7 @@ fn matrix_rows(status: &NodeStatus) -> Vec<Value> {
     rows.collect()
 }
 
-/// Short enough for a table, and never `-0`.
+/// Formats seconds for a table cell, and never gives `-0`.
 fn format_seconds(seconds: f64) -> String {
     let text = format!("{seconds:.2}");
     match text.trim_start_matches('-').trim_matches(['0', '.']) {
@@ -176,7 +175,7 @@ fn format_seconds(seconds: f64) -> String {
     }
 }
 
-/// The other providers at which people sign in, over all nodes.
+/// Returns the state of each external IdP, merged over all nodes.
 fn provider_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     let rows = diagnostics.upstreams.summary().into_iter().map(|provider| {
         context! {
@@ -202,7 +201,7 @@ fn key_rows(request: &SignedInRequest) -> Vec<Value> {
     keys.collect()
 }
 
-/// Files of the asked node, and the certificates of the other nodes; the first to end comes first.
+/// Returns this node's certificate files and the certificates of its peers, earliest expiry first.
 fn certificate_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or_default() * 1_000;
     let local_node = diagnostics.status.node.as_str();

@@ -1,4 +1,5 @@
-//! `/console/refusals`: why something was refused, by person, application, time or the reference from an error page.
+//! `/console/refusals`: searches refused requests by user, service, time or the reference from an
+//! error page.
 
 use axum::Router;
 use axum::response::Response;
@@ -30,9 +31,8 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 pub(super) const PATH: &str = "/refusals";
-/// Most refusals on the page.
 const MAX_ROWS: usize = 100;
-/// The times that can be chosen, in seconds; 0 stands for all.
+/// The selectable time ranges. 0 means no limit.
 const TIME_RANGES_SECS: [u64; 5] = [900, 3_600, 86_400, 604_800, 0];
 
 fn routes(console: &Console) -> Router<Console> {
@@ -84,12 +84,12 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-/// What is said about a refusal in languages other than English.
+/// Returns the key of the message that explains a refusal in languages other than English.
 fn message_key(refusal: &RefusalRecord) -> String {
     let service = refusal.application.as_deref().unwrap_or_default();
     let reason = match refusal.reason.as_str() {
         _ if !refusal.registered.is_empty() => "other_redirect_uri",
-        // Addresses and entity ids have a colon.
+        // URLs and entity ids contain a colon.
         "not_registered" if !service.is_empty() && !service.contains(':') => "unknown_client",
         reason => reason,
     };

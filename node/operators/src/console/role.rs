@@ -1,4 +1,4 @@
-//! Who may use the console, and for what.
+//! Authorization for the console.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,33 +19,30 @@ use castor_sso::sign_in::sites::{BuiltInSite, CONSOLE};
 use castor_user::User;
 use castor_web::pages::ErrorPageKind;
 
-/// For a change, the password must have been typed within this time, in milliseconds.
+/// A change requires that the operator has authenticated within this time.
 const MAX_AUTH_AGE_MS: u64 = 15 * 60_000;
-/// Where an untrusted proxy names the browser.
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
-/// What somebody may do.
+/// The permissions of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConsoleRole {
-    /// Whether they see everything, or only what they may change.
+    /// If false, the operator sees only the help desk pages.
     pub(crate) can_view_all: bool,
-    /// What they may change.
     pub(crate) write_access: WriteAccess,
 }
 
-/// What somebody may change.
+/// What an operator may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteAccess {
-    /// Nothing.
     ReadOnly,
-    /// What the help desk does: resets, passes and waits.
+    /// MFA resets, bypass codes and throttles.
     HelpDesk,
-    /// Everything.
     Full,
 }
 
 impl ConsoleRole {
-    /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
+    /// Returns the role of a user, if any. It is evaluated for every request, so that changes apply
+    /// immediately.
     pub(super) fn for_user(user: &User, config: &Config) -> Option<Self> {
         let roles = OperatorRoles::for_user(user, config);
         if roles.admin.is_certain() {
@@ -66,18 +63,15 @@ impl ConsoleRole {
         })
     }
 
-    /// Whether this role may do everything.
     pub(crate) fn is_admin(self) -> bool {
         self.write_access == WriteAccess::Full
     }
 
-    /// Whether a page is for this role.
     fn can_view(self, page: &str) -> bool {
         self.can_view_all
             || [USER_PATH, factors::PATH, throttled::PATH, refusals::PATH].contains(&page)
     }
 
-    /// Whether this role may send a form to this place.
     fn can_submit(self, path: &str) -> bool {
         match self.write_access {
             WriteAccess::ReadOnly => false,
@@ -92,7 +86,7 @@ impl ConsoleRole {
     }
 }
 
-/// The page to which a place belongs.
+/// Returns the first segment of a path, which identifies the page.
 fn page_path(path: &str) -> &str {
     let mut chars = path.char_indices().skip(1);
     let end = chars.find(|(_, c)| *c == '/');
@@ -128,7 +122,7 @@ impl Site for Console {
             let trusted = &config.http.trusted_proxies;
             trusted.iter().any(|range| range.contains(ip))
         };
-        // The address is that of a proxy which is not configured, so it says nothing about the browser.
+        // The address belongs to an untrusted proxy, so the browser's address is unknown.
         let is_untrusted_proxy = request.context.headers.contains_key(FORWARDED_FOR)
             && peer.is_some_and(|peer| !is_trusted(peer));
         let allowed = &config.console.allow;
@@ -149,7 +143,7 @@ impl Site for Console {
         let role = ConsoleRole::for_user(user, &config);
         let role = role.ok_or_else(|| Box::new(request.refuse("person", user.name.as_str())))?;
         match page_path(path) {
-            // What waits there goes on to its own place.
+            // A pending form is authorized when it is submitted to its own path.
             pending_form::PATH_PREFIX => Ok(role),
             page if role.can_view(page) => Ok(role),
             "" | "/" => Err(Box::new(request.redirect(USER_PATH))),

@@ -1,4 +1,4 @@
-//! `/console/sessions`: who is signed in, and where. Ends single sessions, or all of a person.
+//! `/console/sessions`: lists SSO sessions, and ends one session or all sessions of a user.
 
 use axum::Router;
 use axum::response::Response;
@@ -36,9 +36,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/sessions";
-/// Sessions on one page.
 const PAGE_SIZE: usize = 50;
-/// Most applications that are named for one session.
 const MAX_LISTED_SERVICES: usize = 20;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -47,7 +45,7 @@ fn routes(console: &Console) -> Router<Console> {
         .route(&console.full_path("/sessions/end"), post(end))
 }
 
-/// What people search for.
+/// The fields of the search form.
 struct SessionSearch {
     user: String,
     service: String,
@@ -75,7 +73,7 @@ impl SessionSearch {
         }
     }
 
-    /// This search as a query, for links to its other pages.
+    /// Encodes the search for pagination links.
     fn query_string(&self) -> String {
         let pairs = [
             ("user", &self.user),
@@ -112,7 +110,7 @@ async fn list(request: SignedInRequest) -> Response {
         Err(error) => return request.admin_error_page(&error),
     };
     let pages = found.total.div_ceil(PAGE_SIZE).max(1);
-    // Sessions have ended since the link to this page was made.
+    // Sessions may have ended since the link to this page was rendered.
     if page > pages {
         let target = format!("{PATH}?{}page={pages}", search.query_string());
         return request.redirect(&target);

@@ -1,4 +1,4 @@
-//! `/console/throttled`: who cannot sign in because too many attempts have failed, and lets them try again.
+//! `/console/throttled`: lists and clears the throttles that block logins after too many failures.
 
 use axum::Router;
 use axum::response::Response;
@@ -32,7 +32,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 
 pub(super) const PATH: &str = "/throttled";
 pub(super) const CLEAR_PATH: &str = "/throttled/free";
-/// Most rows; the latest failures come first.
+/// The latest failures come first.
 const MAX_ROWS: usize = 200;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -85,7 +85,8 @@ pub(super) fn row(counter: &ThrottleCounter) -> Value {
     }
 }
 
-/// `POST /console/throttled/free`: clears the counter `handle`. Goes on to the page of the user `back`, if the form came from there.
+/// `POST /console/throttled/free`: clears the counter `handle`. If the field `back` names a user,
+/// redirects to that user's page.
 async fn clear(request: SignedInRequest) -> Response {
     let Ok(Some(handle)) = request.form.single("handle") else {
         return request.flash_success(PATH, "throttled_none", &[]);

@@ -1,8 +1,11 @@
-//! `/console/user`: one user's account, refusals, failed attempts, second factors and sessions, for a call to the help desk.
+//! `/console/user`: one user's account, refusals, failed attempts, second factors and sessions, for
+//! a call to the help desk.
 //!
-//! The rows and buttons are those of the other pages. A part that cannot be read says so, and the others are still shown.
+//! The rows and buttons are shared with the other pages. If a section cannot be loaded, it shows an
+//! error and the others still appear.
 //!
-//! *Security*: the help desk sees nothing here of an administrator or viewer, or of a user who may be one.
+//! *Security*: the help desk sees nothing here about an administrator or viewer, or a user who may
+//! be one.
 
 use axum::Router;
 use axum::response::Response;
@@ -32,7 +35,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
     routes,
 };
 
-/// Most rows of each list; the newest come first.
+/// The limit for each list. The newest rows come first.
 const MAX_ROWS: usize = 10;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -63,7 +66,7 @@ async fn show(request: SignedInRequest) -> Response {
         let hidden = may_see.map_or("user_unclear", |_| "user_operator");
         return request.render("user.html", context! { typed, hidden });
     }
-    // Failed logins are recorded under the name that was typed, which may be another one of the same account.
+    // Failed logins are recorded under the typed name, which may be an alias of the account.
     let mut names = vec![user];
     if request
         .site
@@ -95,7 +98,7 @@ async fn show(request: SignedInRequest) -> Response {
     )
 }
 
-/// The key of the text about the state of the account.
+/// Returns the key of the message that describes the state of the account.
 async fn account_status_key(request: &SignedInRequest, user: &str) -> &'static str {
     match request.site.sso.authn.check_by_name(user).await {
         AccountCheck::Allowed(account) => match account.details.password_problem {
@@ -127,7 +130,7 @@ fn rejection_key(rejection: AuthnRejection) -> &'static str {
     }
 }
 
-/// `None`, here and below, if this node cannot find out now.
+/// Like the other `list_` functions, returns `None` if the data is unavailable.
 async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Value> {
     let agent = SupportAgent {
         actor: request.actor(),
@@ -169,7 +172,7 @@ async fn list_throttled(request: &SignedInRequest, names: &[&str]) -> Option<Val
         admin.audit_throttle_search(&request.actor(), &query).await;
         counters.extend(admin.find_throttles(&query).await.ok()?);
     }
-    // What keeps the user out now must not be cut off.
+    // Active throttles come first, so that they are not truncated.
     counters.sort_by_key(|counter| counter.blocked_until.is_none());
     Some(context! {
         rows => counters.iter().take(MAX_ROWS).map(throttled::row).collect::<Vec<_>>(),

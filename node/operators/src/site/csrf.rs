@@ -1,7 +1,7 @@
-//! Proves that a form is the site's own.
+//! CSRF protection for the forms of a site.
 //!
-//! The browser must say that the form comes from the same host, and the form has a token for this session and this path.
-//! A token of one form is of no use for another one.
+//! The browser must report the request as same-origin, and the form must have a token that is bound
+//! to the session and the target path. The token of one form is therefore invalid for any other.
 
 use castor_proto::seal::{KeyPurpose, KeyRing};
 use castor_proto::ticket::TicketKey;
@@ -15,7 +15,7 @@ use castor_web::origin::{self, FormOrigin};
 /// Name of the hidden field.
 pub(super) const FIELD: &str = "token";
 
-/// The token for a form that is sent to `place` within the site.
+/// Returns the token for a form that is posted to `path` within the site.
 pub(super) fn token<S: Site>(ring: &KeyRing, session: &TicketKey, path: &str) -> String {
     compute_token::<S>(ring.current().subkey(KeyPurpose::LoginFlow), session, path)
 }
@@ -29,7 +29,7 @@ fn compute_token<S: Site>(key: &[u8; 32], session: &TicketKey, path: &str) -> St
     hasher.finalize().to_hex().to_string()
 }
 
-/// Whether a token is good, under any key of the ring: the page may be older than the last change of keys.
+/// Verifies a token. All keys of the ring are tried, because the page may predate a key rotation.
 pub(super) fn is_valid_token<S: Site>(
     ring: &KeyRing,
     session: &TicketKey,
@@ -42,8 +42,8 @@ pub(super) fn is_valid_token<S: Site>(
     })
 }
 
-/// Whether the browser says that the form comes from this host. Unlike at the sign-in, silence is not enough: only browsers use
-/// these sites, and all of them say it.
+/// Returns whether the browser reports the request as same-origin. Unlike on the login page, a
+/// request without origin headers is refused: only browsers use these sites, and they all send one.
 pub(super) fn is_same_origin(context: &RequestContext<'_>) -> bool {
     match context.headers.get(origin::SEC_FETCH_SITE) {
         Some(site) => site == "same-origin",

@@ -1,14 +1,16 @@
-//! What Castor's own sites share: the console for operators, and everybody's account.
+//! Code shared by Castor's own sites: the console and the account page.
 //!
 //! | file | subject |
 //! |---|---|
-//! | [`signed_in_request`] | lets a request in: every handler starts with it |
-//! | [`sign_in`] | signs in through Castor itself, and keeps that in a cookie ([`site_cookie`]) |
-//! | [`csrf`] | proves that a form is the site's own |
-//! | [`pending_form`] | keeps a form while its sender signs in again |
-//! | [`render`], [`text`] | layout, texts, dates |
+//! | [`signed_in_request`] | authenticates a request; the extractor of every handler |
+//! | [`sign_in`] | logs in through Castor itself |
+//! | `site_cookie` | the cookie that records this login |
+//! | `csrf` | CSRF tokens |
+//! | [`pending_form`] | preserves a form while its sender reauthenticates |
+//! | `render`, [`text`] | templates, messages and dates |
 //!
-//! Pages work without a script. No node keeps anything between two requests, so any node can answer the next one.
+//! Pages work without JavaScript. Nodes keep no state between requests, so any node can serve the
+//! next one.
 
 mod csrf;
 pub(crate) mod pending_form;
@@ -32,57 +34,55 @@ use signed_in_request::{SignedInRequest, UncheckedRequest};
 
 pub(crate) use sign_in::LoginRequirement;
 
-/// A site: who may use it, and how it looks.
+/// The authorization rules and the appearance of a site.
 pub(crate) trait Site: Clone + Send + Sync + Sized + 'static {
-    /// What a person may do here.
+    /// The permissions of a user on this site.
     type Role: Copy + Send + Sync;
 
-    /// How the login page knows it.
+    /// Identifies the site to the login page.
     const ENTRY: BuiltInSite;
-    /// The cookie of somebody who has signed in.
+    /// The name of the site's login cookie.
     const COOKIE: &'static str;
-    /// Whether people sign in again after they were away for a while.
+    /// Whether users must log in again after a period of inactivity.
     const HAS_IDLE_TIMEOUT: bool;
 
-    /// Signs people in.
     fn sso(&self) -> &Arc<Sso>;
 
-    /// Its templates and texts.
     fn renderer(&self) -> &SiteRenderer;
 
-    /// Whether a client may ask at all. The refusal is the answer.
+    /// Checks, before authentication, that the client may use the site at all.
     fn check_access(
         request: &UncheckedRequest<'_, Self>,
         peer: Option<&Peer>,
     ) -> Result<(), Box<Response>>;
 
-    /// What a signed-in person may do who asks for this place. The refusal is the answer.
+    /// Returns the role of an authenticated user who requests `path`, or an error response.
     fn authorize(
         request: &UncheckedRequest<'_, Self>,
         session: &Session,
         path: &str,
     ) -> Result<Self::Role, Box<Response>>;
 
-    /// Whether somebody may make a change now; otherwise what they have to show first. The refusal is the answer.
+    /// Checks that the user may submit a form. Returns the reauthentication that is needed first,
+    /// if any.
     fn authorize_change(
         request: &UncheckedRequest<'_, Self>,
         change: &VerifiedForm<'_>,
         role: Self::Role,
     ) -> Result<Option<LoginRequirement>, Box<Response>>;
 
-    /// What the frame of its pages shows besides the person.
+    /// Returns the site's own template context for the page layout.
     fn layout_context(request: &SignedInRequest<Self>) -> Value;
 
-    /// The whole path of a place within it.
+    /// Prefixes `path` with the base path of the site.
     fn full_path(&self, path: &str) -> String {
         format!("{}{}{path}", self.sso().prefix(), Self::ENTRY.path)
     }
 }
 
-/// A change that somebody wants to make.
+/// A form submission that has passed the CSRF check.
 pub(crate) struct VerifiedForm<'a> {
-    /// Who.
     pub(crate) session: &'a Session,
-    /// The place that the form was sent to.
+    /// The path to which the form was posted.
     pub(crate) path: &'a str,
 }

@@ -1,7 +1,7 @@
-//! Keeps a form while its sender signs in again.
+//! Preserves a form while its sender reauthenticates.
 //!
-//! The form is a transient ticket of the cluster, so any node can show it afterwards. Nothing is done until the person confirms
-//! it: the password was typed for the site, not for this one change.
+//! The form is stored as a transient ticket, so any node can show it afterwards. It is not applied
+//! until the user confirms it, because logging in does not imply consent to this particular change.
 
 use std::time::Duration;
 
@@ -18,29 +18,25 @@ use castor_cluster::tickets::TicketError;
 use castor_web::form::Form;
 use castor_web::pages::ErrorPageKind;
 
-/// The page of a form that was kept.
 pub(crate) const ROUTE: &str = "/continue/{id}";
-/// Its beginning.
 pub(crate) const PATH_PREFIX: &str = "/continue";
-/// How long a form waits: as long as the form for signing in, by default.
+/// The same as the default lifetime of the login form.
 const LIFETIME: Duration = Duration::from_secs(3_600);
-/// Name of the property with the form as it was sent.
 const BODY_PROPERTY: &str = "form";
-/// Name of the property with the sender.
 const USER_PROPERTY: &str = "person";
 
-/// A form that waits.
+/// A submitted form that awaits reauthentication.
 pub(super) struct PendingForm<'a> {
-    /// Where it was sent to.
+    /// The path to which it was posted.
     pub(super) path: &'a str,
-    /// Who sent it, as in the cookie: nobody else sees what they typed.
+    /// Identifies the sender, so that no other user can see the input.
     pub(super) user_digest: &'a str,
-    /// The form as it was sent.
+    /// The encoded request body.
     pub(super) body: &'a [u8],
 }
 
 impl<S: Site> UncheckedRequest<'_, S> {
-    /// Keeps the form and sends the browser to the sign-in, and from there to the form.
+    /// Stores the form and redirects to the login page, which returns to the confirmation page.
     pub(super) async fn save_form_and_login(
         &self,
         form: &PendingForm<'_>,
@@ -65,7 +61,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
     }
 }
 
-/// Shows a form that was kept, with a button that sends it.
+/// Shows a stored form, with a button that submits it again.
 pub(crate) async fn show<S: Site>(Path(id): Path<String>, request: SignedInRequest<S>) -> Response {
     let result = match TicketId::parse(&id) {
         Ok(id) => request.context().take_state(&id, "").await,

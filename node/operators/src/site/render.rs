@@ -1,6 +1,7 @@
-//! Layout and texts of the sites. Name, logo and colours are those of the other pages.
+//! Renders the pages of the console and the account site, with the same branding as the login page.
 //!
-//! The template folder can replace templates and texts of the account page, but not those of the console.
+//! The template folder can override the templates and messages of the account page, but not those
+//! of the console.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -16,7 +17,7 @@ use castor_web::headers::{self, CspOptions};
 use castor_web::messages::{self, Messages};
 use castor_web::{WebError, cookies, templates};
 
-/// Most instructions of one page: its longest list needs a few ten thousand.
+/// The instruction limit for rendering a page. The longest list needs a few tens of thousands.
 const TEMPLATE_FUEL: u64 = 2_000_000;
 /// Chromium applies `form-action` to every redirect after a form. All of them stay on this host.
 const CSP: HeaderValue = HeaderValue::from_static(
@@ -42,27 +43,28 @@ const LAYOUT_TEMPLATES: [(&str, &str); 4] = [
     ),
 ];
 
-/// What a cookie says of a change that was not made.
+/// Marks a flash message as an error.
 const FLASH_ERROR: &str = "refused";
 
-/// Templates, each with its name.
+/// Pairs of template name and source.
 pub(crate) type TemplateSources = &'static [(&'static str, &'static str)];
-/// Texts in English and German.
+/// The English and the German message file.
 pub(crate) type MessageSources = [&'static str; 2];
 
-/// Templates and texts of a site.
+/// The templates and messages of a site.
 #[derive(Debug)]
 pub(crate) struct SiteRenderer {
     templates: Environment<'static>,
-    /// The texts of the console. The account page has those of [`castor_web::SiteRenderer`], which a reload replaces.
+    /// `None` for the account page, which uses the reloadable messages of
+    /// [`castor_web::SiteRenderer`].
     console_messages: Option<Messages>,
 }
 
 impl SiteRenderer {
-    /// The look of the console with these pages.
+    /// Creates the renderer of the console.
     ///
     /// # Errors
-    /// A template or text is wrong.
+    /// Fails if a template or message is invalid.
     pub(crate) fn for_console(
         pages: &[(TemplateSources, MessageSources)],
     ) -> Result<Self, WebError> {
@@ -79,10 +81,10 @@ impl SiteRenderer {
         })
     }
 
-    /// The look of the account page with these templates.
+    /// Creates the renderer of the account page.
     ///
     /// # Errors
-    /// A template is wrong.
+    /// Fails if a template is invalid.
     pub(crate) fn for_account(pages: &[TemplateSources]) -> Result<Self, WebError> {
         Ok(Self {
             templates: build_environment(pages.iter().copied())?,
@@ -90,7 +92,7 @@ impl SiteRenderer {
         })
     }
 
-    /// A page in the language of the request.
+    /// Renders a page in the language of the request.
     pub(super) fn render_page<S: Site>(
         &self,
         context: &RequestContext<'_>,
@@ -153,7 +155,7 @@ impl SiteRenderer {
         response
     }
 
-    /// Renders a page. If a replaced template fails, the built-in ones are used.
+    /// Renders a template. If a custom template fails, the built-in ones are used.
     fn render(
         &self,
         theme: &castor_web::PageRenderer,
@@ -162,7 +164,8 @@ impl SiteRenderer {
     ) -> Result<String, minijinja::Error> {
         let replacements = theme.templates.account_overrides();
         if self.console_messages.is_none() && !replacements.is_empty() {
-            // Compiled for each request: the page is rarely opened, and a reload then needs no cache to be cleared.
+            // Compile on each request. The page is rarely opened, and there is then no cache to
+            // clear on reload.
             let mut customized = self.templates.clone();
             let mut replacements = replacements.iter().cloned();
             let html = replacements
@@ -181,12 +184,11 @@ impl SiteRenderer {
 }
 
 impl<S: Site> SignedInRequest<S> {
-    /// A page for somebody who is signed in.
+    /// Renders a page for the authenticated user.
     pub(crate) fn render(&self, template: &str, page_values: Value) -> Response {
         self.render_with_status(StatusCode::OK, template, page_values)
     }
 
-    /// The same with another status.
     pub(crate) fn render_with_status(
         &self,
         status: StatusCode,
@@ -208,7 +210,7 @@ impl<S: Site> SignedInRequest<S> {
         response
     }
 
-    /// The page that says why something cannot be done now, with a way back to where the person came from.
+    /// Renders an error page with a link back to the previous page.
     pub(crate) fn admin_error_page(&self, admin_error: &AdminError) -> Response {
         let (status, why) = match admin_error {
             AdminError::TooManyScans => (StatusCode::SERVICE_UNAVAILABLE, "searching"),
@@ -223,7 +225,7 @@ impl<S: Site> SignedInRequest<S> {
         };
         let path = self.head.uri.path();
         let back = match self.head.method {
-            // What a page sends forms to is below its own path.
+            // Forms are posted to a path directly below their page.
             Method::POST => path
                 .rsplit_once('/')
                 .map_or(path, |(page, _)| page)
@@ -233,7 +235,7 @@ impl<S: Site> SignedInRequest<S> {
         self.render_with_status(status, "hindered.html", context! { why, back })
     }
 
-    /// Goes on to another place.
+    /// Redirects to a path within the site.
     pub(crate) fn redirect(&self, path: &str) -> Response {
         let mut response = Response::new(Body::empty());
         headers::add_private_headers(response.headers_mut(), self.client.https);
@@ -241,7 +243,7 @@ impl<S: Site> SignedInRequest<S> {
         see_other(response, &self.site.full_path(path))
     }
 
-    /// Goes on to another place after a change, and says there what was done: the text of `key` with these values.
+    /// Redirects to `path`, which then shows the message `key` as a confirmation.
     pub(crate) fn flash_success(
         &self,
         path: &str,
@@ -251,7 +253,7 @@ impl<S: Site> SignedInRequest<S> {
         self.redirect_with_flash(path, ("say", key), values)
     }
 
-    /// The same for a change that was not made, and why.
+    /// Redirects to `path`, which then shows the message `key` as an error.
     pub(crate) fn flash_error(&self, path: &str, key: &str, values: &[(&str, String)]) -> Response {
         self.redirect_with_flash(path, (FLASH_ERROR, key), values)
     }
@@ -271,7 +273,7 @@ impl<S: Site> SignedInRequest<S> {
     }
 }
 
-/// The frame and these templates.
+/// Compiles the layout and page templates.
 fn build_environment(
     pages: impl Iterator<Item = TemplateSources>,
 ) -> Result<Environment<'static>, WebError> {
@@ -285,7 +287,7 @@ fn build_environment(
     Ok(templates)
 }
 
-/// The cookie with the result of a change, for the next page.
+/// Builds the cookie that carries a flash message to the next page.
 fn flash_cookie<S: Site>(text: &str, max_age: u8) -> Option<HeaderValue> {
     let (name, attributes) = (S::COOKIE, "Path=/; Secure; HttpOnly; SameSite=Lax");
     HeaderValue::try_from(format!(
@@ -294,11 +296,10 @@ fn flash_cookie<S: Site>(text: &str, max_age: u8) -> Option<HeaderValue> {
     .ok()
 }
 
-/// The result of the last change.
+/// The result of a form submission, shown once on the next page.
 struct FlashMessage {
-    /// Whether it was not made.
     is_error: bool,
-    /// The key of its text.
+    /// The message key.
     key: String,
     values: Vec<(String, String)>,
 }

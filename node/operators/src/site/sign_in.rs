@@ -1,5 +1,5 @@
-//! Signs in to a site through Castor itself, like any application: the browser goes to the sign-in, and comes back with a
-//! service ticket. The ticket is checked within this process.
+//! Logs in to a site through Castor itself, like any CAS service: the browser goes to the login
+//! page and returns with a service ticket, which is validated in process.
 
 use axum::response::Response;
 use castor_proto::ticket::TicketId;
@@ -14,16 +14,18 @@ use castor_web::form;
 use castor_web::pages::ErrorPageKind;
 use castor_web::paths::LOGIN;
 
-/// What somebody needs before they are let in.
+/// The kind of login that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoginRequirement {
-    /// A session, from whenever.
+    /// An SSO session of any age.
     AnySession,
-    /// To type the password or to sign in anew at their provider, and to show the second factor if there is one.
+    /// A new login with the password or at the external IdP, and with the second factor if the user
+    /// has one.
     Reauthenticate,
 }
 
-/// A place within a site, with its query but without a ticket: empty, or beginning with `/` or `?`.
+/// A path and query within a site, without the `ticket` parameter. It is empty or begins with `/`
+/// or `?`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PagePath(String);
 
@@ -40,14 +42,13 @@ impl PagePath {
         })
     }
 
-    /// Without the query.
+    /// Returns the path without the query.
     pub(super) fn path(&self) -> &str {
         self.0.split('?').next().unwrap_or_default()
     }
 }
 
 impl<S: Site> UncheckedRequest<'_, S> {
-    /// Sends the browser to the sign-in, and from there to this place.
     pub(super) fn redirect_to_login(
         &self,
         return_to: &PagePath,
@@ -63,13 +64,14 @@ impl<S: Site> UncheckedRequest<'_, S> {
         self.context.redirect(&target)
     }
 
-    /// How many milliseconds ago somebody has proved who they are.
+    /// Returns the time since the user last authenticated.
     pub(crate) fn auth_age_ms(&self, tgt: &SessionData) -> u64 {
         let now = self.context.sso.replica.now();
         now.saturating_sub(tgt.authentication_time().unwrap_or(0))
     }
 
-    /// Asks somebody to prove anew who they are. The refusal says that their provider cannot be made to ask them.
+    /// Requires a new login. Returns an error page if the user's external IdP cannot force
+    /// reauthentication.
     pub(crate) fn require_reauthentication(
         &self,
         tgt: &SessionData,
@@ -81,13 +83,14 @@ impl<S: Site> UncheckedRequest<'_, S> {
             .filter(|_| tgt.handler == upstream::UPSTREAM_HANDLER);
         let provider = name.and_then(|name| self.context.sso.upstreams.find(name));
         match provider.filter(|provider| !provider.can_force_authn()) {
-            // Without an account, the password form would be of no use.
+            // A user without an account cannot use the password form instead.
             Some(_) => Err(Box::new(self.refuse("old", tgt.principal.name.as_str()))),
             None => Ok(Some(LoginRequirement::Reauthenticate)),
         }
     }
 
-    /// Takes the ticket with which the browser comes back. The address without it is what people see and keep.
+    /// Validates the service ticket, sets the site cookie, and redirects to the URL without the
+    /// ticket, which users can bookmark.
     pub(super) async fn redeem_ticket(&self, page: &PagePath, ticket: &str) -> Response {
         let consumed = match TicketId::parse(ticket) {
             Ok(id) => gate::consume_site_ticket(&self.context, &S::ENTRY, &id).await,

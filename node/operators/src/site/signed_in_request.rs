@@ -1,10 +1,12 @@
-//! Lets a request in. Every handler takes a [`SignedInRequest`], and gets one only if all of this is true:
+//! Authenticates requests to a site. Every handler takes a [`SignedInRequest`], which is extracted
+//! only if all of the following hold:
 //!
-//! 1. The site is open to the client.
-//! 2. Somebody has signed in who may use the site, and was not away for too long. Otherwise the browser goes to the sign-in and
-//!    back.
-//! 3. For a change: the form is the site's own, and the person may make the change and has signed in a short time ago.
-//!    Otherwise they sign in again, and the form waits for them.
+//! 1. The site admits the client.
+//! 2. The user is logged in, may use the site, and has not been idle for too long. A user without a
+//!    valid login is redirected to the login page and back.
+//! 3. For a POST: the form passes the CSRF check, and the user may make the change and has
+//!    authenticated recently. If the login is too old, the form is preserved while the user
+//!    reauthenticates.
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
@@ -27,21 +29,18 @@ use castor_web::headers;
 use castor_web::multipart;
 use castor_web::pages::ErrorPageKind;
 
-/// A request that was let in.
+/// An authenticated and authorized request.
 pub(crate) struct SignedInRequest<S: Site> {
     pub(crate) site: S,
-    /// The client.
     pub(crate) client: ClientInfo,
-    /// The head of the request.
     pub(crate) head: request::Parts,
-    /// The person.
     pub(crate) session: SiteSession,
     pub(crate) role: S::Role,
     /// The parsed query.
     pub(crate) query: Form,
     /// The form of a POST.
     pub(crate) form: Form,
-    /// The cookie with a newer time, if it is due.
+    /// The `Set-Cookie` value with a new time of last use, if a refresh is due.
     refreshed_cookie: Option<HeaderValue>,
 }
 
@@ -98,7 +97,7 @@ impl<S: Site> SignedInRequest<S> {
 }
 
 impl<S: Site> SignedInRequest<S> {
-    /// The request, for answers that are not pages of the site.
+    /// Returns the request context, for responses that are not pages of the site.
     pub(crate) fn context(&self) -> RequestContext<'_> {
         RequestContext {
             sso: self.site.sso(),
@@ -107,7 +106,7 @@ impl<S: Site> SignedInRequest<S> {
         }
     }
 
-    /// The person, for the audit record.
+    /// Returns the user as an actor for the audit log.
     pub(crate) fn actor(&self) -> Actor {
         let name = &self.session.tgt.principal.name;
         Actor {
@@ -117,19 +116,19 @@ impl<S: Site> SignedInRequest<S> {
         }
     }
 
-    /// A parameter of the query that may be missing. One that is repeated or malformed counts as missing, because it only
-    /// selects what is shown.
+    /// Returns an optional query parameter. A repeated or malformed one is treated as missing,
+    /// because it only selects what is shown.
     pub(crate) fn query_param(&self, name: &'static str) -> Option<&str> {
         self.query.single(name).ok().flatten().map(str::trim)
     }
 
-    /// Writes the time of this use into the cookie, if it is due.
+    /// Adds the refreshed cookie to the response, if there is one.
     pub(crate) fn refresh_cookie(&self, response: &mut Response) {
         set_cookie(response, self.refreshed_cookie.clone());
     }
 }
 
-/// What a [`SignedInRequest`] needs to know about the person.
+/// The parts of a [`SignedInRequest`] that authorization produces.
 struct AuthorizedParts<S: Site> {
     session: SiteSession,
     role: S::Role,
@@ -137,27 +136,26 @@ struct AuthorizedParts<S: Site> {
     refreshed_cookie: Option<HeaderValue>,
 }
 
-/// Who sent a request.
+/// The state of the session in a site cookie.
 enum SessionStatus {
-    /// Somebody with a live session.
     Active(Box<SiteSession>),
-    /// Nobody, until they sign in.
     LoginRequired(LoginRequirement),
 }
 
-/// A request that is not let in yet.
+/// A request that has not been authenticated yet.
 pub(crate) struct UncheckedRequest<'a, S: Site> {
     pub(crate) site: &'a S,
     pub(crate) context: RequestContext<'a>,
 }
 
 impl<S: Site> UncheckedRequest<'_, S> {
-    /// The page that says why somebody is not let in: the texts `refused_` and `why`.
+    /// Renders a 403 page with the message `refused_{why}`.
     pub(crate) fn refuse(&self, why: &str, name: &str) -> Response {
         self.refuse_with_status(StatusCode::FORBIDDEN, why, name)
     }
 
-    /// The page that says that a form is longer than this node takes, or than the cluster keeps while its sender signs in.
+    /// Renders the error page for a form that exceeds the body limit, or is too large to preserve
+    /// during a login.
     pub(super) fn too_large(&self) -> Response {
         self.refuse_with_status(StatusCode::PAYLOAD_TOO_LARGE, "large", "")
     }
@@ -168,7 +166,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
         renderer.render_page::<S>(&self.context, status, "refused.html", values)
     }
 
-    /// Sends the browser to another place of the site.
+    /// Redirects to a path within the site.
     pub(crate) fn redirect(&self, path: &str) -> Response {
         let mut response = Response::new(Body::empty());
         headers::add_private_headers(response.headers_mut(), self.context.client.https);
@@ -191,7 +189,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
         SiteCookie::read::<S>(self.context.headers, &ring, pin.as_deref())
     }
 
-    /// The cookie for a session that is used now.
+    /// Builds a site cookie with the current time as its last use.
     pub(crate) fn issue_cookie(&self, session: &TicketId, user: &str) -> Option<HeaderValue> {
         let tickets = &self.context.sso.replica;
         let cookie = SiteCookie {
@@ -223,7 +221,6 @@ impl<S: Site> UncheckedRequest<'_, S> {
         }
     }
 
-    /// Lets somebody in who only looks.
     async fn authorize_read(&self, page: &PagePath) -> Result<AuthorizedParts<S>, Box<Response>> {
         let Some(cookie) = self.read_cookie() else {
             return Err(Box::new(
@@ -239,7 +236,6 @@ impl<S: Site> UncheckedRequest<'_, S> {
         self.authorize_session(*session, &cookie, page, Form::default())
     }
 
-    /// Lets somebody in who changes something.
     async fn authorize_post(
         &self,
         page: &PagePath,
@@ -309,7 +305,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
     }
 }
 
-/// A redirect after a form: the browser opens `target` with GET.
+/// Turns a response into a 303 redirect, which the browser follows with GET.
 pub(crate) fn see_other(mut response: Response, target: &str) -> Response {
     *response.status_mut() = StatusCode::SEE_OTHER;
     if let Ok(target) = HeaderValue::try_from(target) {

@@ -1,7 +1,7 @@
-//! The cookie of somebody who has signed in to a site.
+//! The login cookie of a site.
 //!
-//! It holds the session, sealed with the keys of the cluster, and the time of its last use. Unlike the cookie of the session
-//! itself, it is not sent with forms from other sites, and no neighbouring host can set it.
+//! It holds the session id and the time of its last use, sealed with the cluster's keys. Unlike the
+//! ticket-granting cookie, it is not sent with cross-site forms, and no sibling host can set it.
 
 use castor_proto::ids::WallMs;
 use castor_proto::seal::aead::{Nonce, SealedValue};
@@ -13,30 +13,26 @@ use super::Site;
 use castor_web::cookies;
 
 const VERSION: &str = "1";
-/// After this long without a request, somebody counts as away. In milliseconds.
 const IDLE_TIMEOUT_MS: u64 = 30 * 60_000;
-/// How old the time in the cookie may be before it is written again.
+/// The cookie is rewritten when its time of last use is older than this.
 const REFRESH_AFTER_MS: u64 = 60_000;
 
 /// The content of the cookie.
 #[derive(Clone, Debug)]
 pub(super) struct SiteCookie {
-    /// The session that it belongs to.
     pub(super) session: TicketId,
-    /// Whom the session belongs to, as a digest: the session itself may be forgotten.
+    /// Identifies the user even after the session has been purged.
     pub(super) user_digest: String,
-    /// The last use.
     pub(super) last_used: WallMs,
 }
 
-/// A short digest of a user name.
 pub(super) fn hash_user_name(name: &str) -> String {
     let mut digest = blake3::hash(name.as_bytes()).to_hex().to_string();
     digest.truncate(32);
     digest
 }
 
-/// The cookie of one site is of no use for another one.
+/// Binds a cookie to its site, so that it is invalid on the other one.
 fn sealing_context<S: Site>() -> &'static [u8] {
     S::ENTRY.path.trim_start_matches('/').as_bytes()
 }
@@ -70,17 +66,16 @@ impl SiteCookie {
         })
     }
 
-    /// Whether it was not used for too long.
     pub(super) fn is_idle(&self, now: WallMs) -> bool {
         now.saturating_sub(self.last_used) > IDLE_TIMEOUT_MS
     }
 
-    /// Whether its time should be written again.
+    /// Returns whether the cookie should be rewritten.
     pub(super) fn is_stale(&self, now: WallMs) -> bool {
         now.saturating_sub(self.last_used) > REFRESH_AFTER_MS
     }
 
-    /// The header that sets the cookie.
+    /// Seals the cookie and returns its `Set-Cookie` value.
     pub(super) fn to_header<S: Site>(
         &self,
         ring: &KeyRing,

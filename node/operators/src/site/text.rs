@@ -1,4 +1,4 @@
-//! What the templates use for texts with numbers and names, for dates, and for names that somebody else has chosen.
+//! Template functions and filters for messages, numbers, dates and untrusted names.
 
 use minijinja::value::{Kwargs, Value};
 use minijinja::{Environment, Error, ErrorKind, State};
@@ -21,13 +21,14 @@ pub(crate) fn register(environment: &mut Environment<'static>) {
     environment.add_filter("urlencode", |text: &str| form::encode(text));
 }
 
-/// Whether a character has no shape, or turns the text around it.
+/// Returns whether a character is a control character, a bidirectional control or a byte order
+/// mark.
 pub(crate) fn is_invisible(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// A text in which characters that have no shape, or turn the text around them, are written out.
+/// Replaces invisible characters with Unicode escapes.
 fn escape_invisible(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -39,13 +40,13 @@ fn escape_invisible(text: &str) -> String {
     out
 }
 
-/// The same for a text that may have several lines.
+/// Like `escape_invisible`, but keeps line breaks.
 fn escape_invisible_lines(text: &str) -> String {
     let lines: Vec<String> = text.split('\n').map(escape_invisible).collect();
     lines.join("\n")
 }
 
-/// A number in groups of three digits, with the narrow space that every language accepts.
+/// Separates thousands with a narrow no-break space, which suits every language.
 fn group_digits(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() * 2);
@@ -58,8 +59,8 @@ fn group_digits(number: u64) -> String {
     out
 }
 
-/// The text of a key; each `{name}` stands for the argument of this name. With `number=1` the text of the key with `_one`
-/// counts, if there is one.
+/// Returns the message for `key`, with each `{name}` replaced by that argument. With `number=1`,
+/// the key with the suffix `_one` takes precedence.
 fn translate(state: &State<'_, '_>, key: &str, arguments: Kwargs) -> Result<String, Error> {
     let mut values = Vec::new();
     for name in arguments.args() {
@@ -70,7 +71,7 @@ fn translate(state: &State<'_, '_>, key: &str, arguments: Kwargs) -> Result<Stri
     format_message(find, key, &values).ok_or_else(|| missing_message(key))
 }
 
-/// The text of a key with these values; see [`translate`].
+/// Looks up a message and substitutes its arguments; see [`translate`].
 pub(crate) fn format_message<N: AsRef<str>>(
     find: impl Fn(&str) -> Option<String>,
     key: &str,
@@ -99,7 +100,8 @@ fn missing_message(key: &str) -> Error {
     Error::new(ErrorKind::UndefinedError, format!("there is no text {key}"))
 }
 
-/// A moment in milliseconds since the Unix epoch: how long ago it was or will be, and the exact date as its title.
+/// Renders a Unix time in milliseconds as a `<time>` element with the relative time, and the exact
+/// time as its title.
 fn format_date(state: &State<'_, '_>, time_ms: u64) -> Result<Value, Error> {
     let now = state.lookup("now").and_then(|now| u64::try_from(now).ok());
     let (key, number) = relative_time(now.unwrap_or(time_ms), time_ms);
@@ -124,11 +126,12 @@ fn relative_time(now: u64, time_ms: u64) -> (&'static str, u64) {
     }
 }
 
-/// Rounded to the nearest: what lasts for 12 hours ends in 12 hours, also a moment after it began.
+/// Rounds to the nearest unit, so that a lifetime of 12 hours is not shown as 11 just after it
+/// begins.
 fn relative_future_time(delta: u64) -> (&'static str, u64) {
     let rounded = |unit: u64| (delta + unit / 2) / unit;
     match delta {
-        // As the sign-in page tells somebody who has to wait.
+        // Round up, as the login page does for a throttled user.
         0..MINUTE_MS => ("in_seconds", delta.div_ceil(1_000)),
         _ if rounded(MINUTE_MS) < 60 => ("in_minutes", rounded(MINUTE_MS)),
         _ if rounded(HOUR_MS) < 24 => ("in_hours", rounded(HOUR_MS)),

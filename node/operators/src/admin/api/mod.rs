@@ -1,4 +1,5 @@
-//! The answers of the API in JSON. This file has the endpoints for status, members, drain and resume.
+//! The JSON handlers of the admin API. This file has the endpoints for status, members, drain and
+//! resume.
 
 pub(super) mod sessions;
 pub(super) mod throttles;
@@ -33,7 +34,7 @@ impl Admin {
     }
 }
 
-/// An error as JSON, with what to do.
+/// Builds a JSON error response.
 pub(crate) fn error_response(code: StatusCode, message: impl Into<String>) -> Response {
     let error = Some(message.into());
     (code, Json(ErrorResponse { error })).into_response()
@@ -44,7 +45,7 @@ pub(super) fn replication_error(error: ReplicationError) -> Response {
 }
 
 impl AdminError {
-    /// The answer of the API.
+    /// Converts the error to a JSON response.
     pub(crate) fn to_response(&self) -> Response {
         let code = match self {
             Self::TooManyScans
@@ -200,7 +201,7 @@ pub(super) async fn drain(
     let resource = admin.handle.node().to_string();
     admin.audit_action(&actor, AuditAction::NodeDrained, resource);
     let drain = admin.health.drain().clone();
-    // In a task of its own, which goes on after the client has disconnected.
+    // Use a separate task, so that the drain continues if the client disconnects.
     match tokio::spawn(async move { drain.begin().await }).await {
         Ok(Ok(())) => state_response(&admin),
         Ok(Err(error)) => replication_error(error),

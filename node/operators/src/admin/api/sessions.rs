@@ -87,13 +87,13 @@ pub(in crate::admin) async fn end(
     }
 }
 
-/// The answer if a session could not be ended.
+/// Returns an error response if a session could not be ended.
 pub(crate) fn termination_error(ended: &TerminationResult) -> Option<Response> {
     let message = ended.failure()?;
     Some(error_response(StatusCode::SERVICE_UNAVAILABLE, message))
 }
 
-/// `is_known` says of a search without result whether somebody has the name.
+/// `user_exists` is set only if a search by user name found no session.
 fn termination_response(ended: &TerminationResult, user_exists: Option<bool>) -> Response {
     termination_error(ended).unwrap_or_else(|| {
         Json(SessionsEnded {

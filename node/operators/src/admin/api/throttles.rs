@@ -1,6 +1,7 @@
-//! Lists people and addresses with failed sign-ins, and lets them sign in again.
+//! Lists and clears the throttles on failed logins.
 //!
-//! There are two forms: Castor's own, and that of Apereo's actuator `throttles` for existing scripts.
+//! There are two formats: Castor's own, and that of Apereo's actuator endpoint `throttles` for
+//! existing scripts.
 
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
@@ -16,7 +17,7 @@ use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 use castor_authn::throttle::ThrottleCounter;
 use castor_util::clock;
 
-/// Rows in one answer: the default, then the maximum.
+/// The default number of rows in a response.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 10_000;
 
@@ -79,7 +80,8 @@ async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) ->
     }
 }
 
-/// `GET /cas/actuator/throttles`: the counters that refuse sign-ins, in the shape of Apereo's submissions.
+/// `GET /cas/actuator/throttles`: the counters that block logins, in the format of Apereo's
+/// submissions.
 pub(in crate::admin) async fn submissions(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -110,7 +112,7 @@ fn to_submission(counter: &ThrottleCounter) -> Value {
     })
 }
 
-/// `DELETE /cas/actuator/throttles`: lets everybody sign in again.
+/// `DELETE /cas/actuator/throttles`: clears all throttles.
 pub(in crate::admin) async fn clear_all(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

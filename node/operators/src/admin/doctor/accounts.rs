@@ -1,4 +1,4 @@
-//! What `castor doctor` reports about accounts.
+//! Collects diagnostics about accounts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<S
     let search = async {
         for (name, login_source) in names {
             let mut sources = chain.find_sources(&name, None).await;
-            // Only the login shows that a source which cannot be searched has the name.
+            // For a source that cannot be searched, only a past login proves that it has the name.
             sources.extend(
                 chain
                     .handlers()
@@ -76,7 +76,7 @@ pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<S
     conflicts
 }
 
-/// The directories and the REST service that find a user only with the password.
+/// Returns the directories and the REST service that can look up a user only with the password.
 pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
     let unchecked = config
         .authn
@@ -96,7 +96,7 @@ pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// The IdPs whose users have no account.
+/// Returns the IdPs whose users have no account.
 pub(super) fn unchecked_providers(config: &Config) -> Vec<String> {
     let unchecked = config
         .authn
@@ -107,7 +107,7 @@ pub(super) fn unchecked_providers(config: &Config) -> Vec<String> {
     unchecked.map(|provider| provider.name.clone()).collect()
 }
 
-/// The OIDC clients whose `sub` is the user name.
+/// Returns the OIDC clients whose `sub` is the user name.
 pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
     let (snapshot, empty_user) = (services.snapshot(), User::default());
     let by_name = snapshot
@@ -123,7 +123,8 @@ pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
         .collect()
 }
 
-/// A variable that names a proxy, if logins need outbound calls and `outbound.proxy` is not set.
+/// Returns a proxy variable of the environment, if logins need outbound calls and `outbound.proxy`
+/// is not set.
 pub(super) fn ignored_proxy_variable(config: &Config) -> Option<String> {
     let calls_out = !config.authn.upstream.0.is_empty() || config.factors.duo.is_enabled();
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());

@@ -1,7 +1,9 @@
-//! Digests of what must be the same on all nodes: definitions, settings and users.
+//! Compares the data that must be the same on all nodes: service definitions, settings and users.
 //!
-//! A digest in a note is short: it tells that something differs. What differs is asked, and answered with [`DetailedDigests`]. A node of
-//! an older release does not answer; the short digests then lead back to names, some of which may be the same.
+//! Gossip carries short digests of hash buckets, which show that something differs. A peer query
+//! then fetches [`DetailedDigests`] to find out what. Older releases do not support that query. For
+//! them, all names in the differing buckets are reported, although some of these items may be
+//! equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,25 +15,22 @@ use castor_config::schema::ResolvedSetting;
 use castor_config::{self as config, ConfigSources, LiveConfig};
 use castor_services::file::list_definitions;
 
-/// Places of the digests of definitions, of settings and of the users file.
 const DEFINITION_BUCKETS: usize = 64;
 const SETTING_BUCKETS: usize = 64;
 const USER_BUCKETS: usize = 1;
-/// Characters of a digest in one place.
 const HEX_DIGITS_PER_BUCKET: usize = 4;
-/// Most names that are given for one difference.
+/// The maximum number of names reported for one difference.
 const MAX_LISTED_NAMES: usize = 5;
 
-/// The key of the other providers. A node without any tells nothing about it.
+/// The setting for external IdPs. A node that has none omits it from its digests.
 const UPSTREAM_SETTING: &str = "authn.upstream";
 
-/// Things by name.
+/// Files or settings, as pairs of name and content.
 type NamedContents = Vec<(String, Vec<u8>)>;
 
-/// The digest of each thing, by name.
 type DigestsByName = BTreeMap<String, String>;
 
-/// What a node answers: what must be the same on all nodes, as it is there.
+/// The response to the peer query, with one digest for each item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct DetailedDigests {
@@ -39,15 +38,15 @@ pub(super) struct DetailedDigests {
     definitions: DigestsByName,
     settings: DigestsByName,
     users: DigestsByName,
-    /// The stored definitions that a file replaces, each with the file.
+    /// The stored definitions that a file overrides, each with the file.
     #[serde(rename = "hidden")]
     pub(super) overridden: BTreeMap<String, String>,
-    /// How many seconds it does not vote on one-time codes yet.
+    /// How long the node still abstains from votes on one-time codes.
     #[serde(rename = "silent")]
     pub(super) voting_delay_secs: u64,
 }
 
-/// What must be the same on all nodes, as it is on this one.
+/// This node's copy of the data that must be the same on all nodes.
 #[derive(Debug, Default)]
 pub(super) struct SharedConfig {
     definitions: NamedContents,
@@ -56,7 +55,7 @@ pub(super) struct SharedConfig {
 }
 
 impl SharedConfig {
-    /// Reads the settings and files of a node. Blocks.
+    /// Reads the settings and files of this node. Blocks on file I/O.
     pub(super) fn read(live: &LiveConfig) -> Self {
         let config = live.load();
         let folder = &config.services.folder;
@@ -72,7 +71,7 @@ impl SharedConfig {
         }
     }
 
-    /// The settings that are empty on some nodes and not on others. `here` is this node's name.
+    /// Returns the settings that are empty on some nodes but not on others.
     pub(super) fn find_missing_settings(
         &self,
         local_node: &str,
@@ -118,14 +117,12 @@ impl SharedConfig {
             .collect()
     }
 
-    /// Writes the digests.
     pub(super) fn write_digests(&self, info: &mut NodeInfo) {
         info.definitions = bucket_digests(&self.definitions, DEFINITION_BUCKETS);
         info.settings = bucket_digests(&self.settings, SETTING_BUCKETS);
         info.users = bucket_digests(&self.users, USER_BUCKETS);
     }
 
-    /// What other nodes are told when they ask.
     pub(super) fn detailed_digests(&self, version: &str) -> DetailedDigests {
         let digests = |items: &NamedContents| -> DigestsByName {
             let digest = |content: &[u8]| blake3::hash(content).to_hex().chars().take(32).collect();
@@ -144,7 +141,7 @@ impl SharedConfig {
         }
     }
 
-    /// What differs between this node, which says `own`, and the others, of which some have `answered`.
+    /// Compares this node with its peers, by their `responses` or else by their gossiped digests.
     pub(super) fn compare(
         &self,
         local: &NodeInfo,
@@ -198,7 +195,7 @@ impl SharedConfig {
 }
 
 impl DetailedDigests {
-    /// The names of what differs or is missing on one of two nodes.
+    /// Returns the names of the items that differ or exist on only one of the nodes.
     fn differences(&self, other: &Self) -> Vec<(DifferenceKind, Vec<String>)> {
         let pairs = [
             (
@@ -222,7 +219,7 @@ impl DetailedDigests {
     }
 }
 
-/// What two nodes have not in common, as far as their notes tell.
+/// Returns the kinds of data whose gossiped digests differ between two nodes.
 pub(super) fn compare_node_infos(local: &NodeInfo, other: &NodeInfo) -> Vec<DifferenceKind> {
     let is_same_release = local.version == other.version;
     let pairs = [
@@ -235,7 +232,7 @@ pub(super) fn compare_node_infos(local: &NodeInfo, other: &NodeInfo) -> Vec<Diff
         (DifferenceKind::Users, &local.users, &other.users),
     ];
     let differs = |(kind, local, other): &(DifferenceKind, &String, &String)| {
-        // Another release may have other settings, and other places, which cannot be compared.
+        // Another release may have other settings or bucket counts, which cannot be compared.
         local != other
             && local.len() == other.len()
             && (*kind != DifferenceKind::Settings || is_same_release)
@@ -248,7 +245,7 @@ fn read_or_empty(path: &Path) -> Vec<u8> {
     std::fs::read(path).unwrap_or_default()
 }
 
-/// Sections that the last release does not know, each with the key without which it does nothing.
+/// Sections that the previous release does not know, each with the setting that enables it.
 const OPTIONAL_SECTIONS: [(&str, &str); 5] = [
     ("authn.rest.", "authn.rest.url"),
     ("authn.sql", "authn.sql"),
@@ -257,7 +254,7 @@ const OPTIONAL_SECTIONS: [(&str, &str); 5] = [
     ("passkeys.", "passkeys.allowed"),
 ];
 
-/// What is compared of settings.
+/// Selects and serializes the settings to compare.
 fn comparable_settings(settings: Vec<ResolvedSetting>) -> NamedContents {
     let is_unset = |key: &str| {
         let mut candidates = settings.iter();
@@ -280,7 +277,8 @@ fn comparable_settings(settings: Vec<ResolvedSetting>) -> NamedContents {
     settings.collect()
 }
 
-/// Whether a node of the last release, which does not know this key, behaves the same.
+/// Returns whether the setting is unknown to the previous release, and its value keeps that
+/// release's behavior.
 fn is_new_and_unused(setting: &ResolvedSetting) -> bool {
     match setting.key.as_str() {
         UPSTREAM_SETTING => is_empty(setting.value.as_ref()),
@@ -289,7 +287,6 @@ fn is_new_and_unused(setting: &ResolvedSetting) -> bool {
     }
 }
 
-/// Whether a node with this value has nothing of the kind.
 fn is_empty(value: Option<&toml::Value>) -> bool {
     match value {
         None => true,
@@ -300,7 +297,8 @@ fn is_empty(value: Option<&toml::Value>) -> bool {
     }
 }
 
-/// Whether all nodes need the same value. Secrets are left out: nothing about them leaves the node.
+/// Returns whether all nodes need the same value. Secrets are excluded, so that not even their
+/// digests leave the node.
 fn is_shared_setting(setting: &ResolvedSetting) -> bool {
     const SHARED_PREFIXES: [&str; 14] = [
         "authn.",
@@ -318,7 +316,7 @@ fn is_shared_setting(setting: &ResolvedSetting) -> bool {
         "validation.",
         "web.",
     ];
-    // Paths and processors of one host.
+    // Paths and CPU settings are specific to a host.
     const LOCAL_PREFIXES: [&str; 6] = [
         "authn.file.path",
         "authn.password.",
@@ -336,7 +334,7 @@ fn bucket_index(name: &str, buckets: usize) -> usize {
     usize::from(first) % buckets
 }
 
-/// One digest for each of so many places. The name of a thing decides its place.
+/// Hashes the items into buckets by name, and concatenates the digests of the buckets.
 fn bucket_digests(items: &NamedContents, buckets: usize) -> String {
     let mut sums = vec![0_u16; buckets];
     for (name, content) in items {
@@ -351,14 +349,14 @@ fn bucket_digests(items: &NamedContents, buckets: usize) -> String {
     sums.iter().map(|sum| format!("{sum:04x}")).collect()
 }
 
-/// The names of this node's things in the places where another node's digests differ; `None` if none do.
+/// Returns the names of the local items in the buckets that differ, or `None` if no bucket does.
 fn differing_names(items: &NamedContents, local: &str, other: &str) -> Option<Vec<String>> {
     let digests = |text: &str| -> Vec<Vec<u8>> {
         let digests = text.as_bytes().chunks(HEX_DIGITS_PER_BUCKET);
         digests.map(<[u8]>::to_vec).collect()
     };
     let (local, other) = (digests(local), digests(other));
-    // Another release may have other places, which cannot be compared.
+    // Another release may have another bucket count, which cannot be compared.
     if local == other || local.len() != other.len() {
         return None;
     }

@@ -1,4 +1,4 @@
-//! What a node in a container can find out about its volumes.
+//! Inspects the volumes of a node that runs in a container.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use castor_config::TOKEN_FILE_VARIABLE;
 /// Castor's image sets this variable.
 const IMAGE_VARIABLE: &str = "CASTOR_CONTAINER";
 
-/// Whether this process runs in a container, and the folder will not outlast it.
+/// Returns whether this process runs in a container, and the folder will be lost with it.
 pub(super) fn is_ephemeral(folder: &Path) -> bool {
     let is_container = std::process::id() == 1 || std::env::var_os(IMAGE_VARIABLE).is_some();
     let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
@@ -16,13 +16,14 @@ pub(super) fn is_ephemeral(folder: &Path) -> bool {
             .is_ok_and(|mounts| is_on_ephemeral_mount(&mounts, &folder))
 }
 
-/// Whether the file of the join token is within the reach of this process. It is not read.
+/// Returns whether this process has read access to the join token file, without reading it.
 pub(super) fn can_read_token() -> bool {
     let path = std::env::var_os(TOKEN_FILE_VARIABLE);
     path.is_some_and(|path| rustix::fs::access(path, rustix::fs::Access::READ_OK).is_ok())
 }
 
-/// `mounts` has the format of `/proc/self/mountinfo`. Of several mounts at one place, the last one is visible.
+/// `mounts` has the format of `/proc/self/mountinfo`. Of several mounts at one mount point, the
+/// last is visible.
 fn is_on_ephemeral_mount(mounts: &str, folder: &Path) -> bool {
     let ancestors = mounts.lines().filter_map(|line| {
         let (mount, filesystem) = line.split_once(" - ")?;

@@ -1,10 +1,10 @@
-//! What the asked node finds out about Duo.
+//! Collects diagnostics about Duo.
 
 use crate::admin::Admin;
 use castor_services::factors::Factor;
 
 impl Admin {
-    /// The names of the applications that accept only Duo, where it is not set up under their id.
+    /// Returns the services that accept only Duo, but name a Duo id that is not configured.
     pub(super) fn services_missing_duo(&self) -> Vec<String> {
         let (config, snapshot) = (self.config.load(), self.services.snapshot());
         let blocked = snapshot.iter().filter(|service| {
@@ -14,7 +14,7 @@ impl Admin {
         blocked.map(|service| service.name.clone()).collect()
     }
 
-    /// Why Duo does not take the requests of this node; `None` if it does, or is not set up.
+    /// Runs the Duo health check and returns its error. Returns `None` if Duo is not configured.
     pub(super) async fn duo_failure(&self) -> Option<String> {
         let config = self.config.load_full();
         let outbound = &self.federation.as_ref()?.outbound;

@@ -1,8 +1,9 @@
-//! What a node tells `castor doctor`: about itself, about the other nodes, and about a request that came through the proxy.
+//! Collects the diagnostics for `castor doctor`, and serves its probe through the reverse proxy.
 //!
-//! Each node writes digests of what must be the same on all nodes, and some figures of its host, into its note
-//! ([`castor_replication::driver::GossipBoard`]). So one node can tell of all, and none has to be asked over the network. There is no
-//! secret and no personal data in a note. This file collects; [`castor_api::doctor`] judges.
+//! Each node publishes digests of its shared configuration, and some facts about its host, by
+//! gossip ([`castor_replication::driver::GossipBoard`]). Any node can therefore report on the whole
+//! cluster without querying its peers. The published data contains no secrets and no personal data.
+//! The checks are in [`castor_api::doctor`].
 
 mod accounts;
 mod consistency;
@@ -50,24 +51,22 @@ use castor_api::doctor::{
     MissingSetting, NodeDifference, NodeInfo, NodeReport, PrimaryRouting, ProbeResponse,
 };
 
-/// The part of the program that writes the note.
 const GOSSIP_NAMESPACE: &str = "about";
-/// The subject of the questions of one node to the others.
 const QUERY_TOPIC: &str = "doctor";
 /// How long the other nodes may take to read their files.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a change of the key ring, all nodes have told of it within this time.
+/// All nodes publish a change of the key ring within this time.
 const KEY_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a node writes its note anew, besides at each reload: free space changes without one.
+/// Node details are published at each reload, and also periodically because free space changes.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(600);
-/// How long a token for [`Doctor::probe_router`] is valid, in milliseconds.
 const PROBE_TOKEN_LIFETIME_MS: u64 = 30_000;
-/// Sessions whose addresses are counted.
+/// The sample size for the statistics on client addresses.
 const MAX_SAMPLED_SESSIONS: usize = 2_000;
-/// Free space is told in steps, and not beyond this, so that a note rarely changes. In MiB.
+/// The step and the cap for the reported free space. Rounding keeps the gossip state from changing
+/// often.
 const FREE_SPACE_SCALE_MIB: (u64, u64) = (128, 1_024);
 
-/// Collects what this node knows. Cheap to clone.
+/// Collects this node's diagnostics. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Doctor {
     config: LiveConfig,
@@ -78,7 +77,6 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// For a node with this configuration.
     pub fn new(live: &LiveConfig, handle: &ReplicationHandle, degraded: &DegradedState) -> Self {
         Self {
             config: live.clone(),
@@ -89,14 +87,14 @@ impl Doctor {
         }
     }
 
-    /// Looks for files that replace stored definitions.
+    /// Enables the search for files that override stored definitions.
     #[must_use]
     pub fn with_services(mut self, services: &Arc<ServiceFolder>) -> Self {
         self.services = Some(Arc::clone(services));
         self
     }
 
-    /// Asks the other nodes for the names of what differs, and answers them.
+    /// Exchanges detailed digests with the peers, so that differences can be named.
     #[must_use]
     pub fn with_peer_queries(mut self, queries: &PeerQueries) -> Self {
         self.peer_queries = Some(queries.clone());
@@ -114,22 +112,22 @@ impl Doctor {
         self
     }
 
-    /// How many seconds this node does not vote on one-time codes yet, because it has just started.
+    /// Returns how long this node still abstains from votes on one-time codes after its start.
     async fn voting_delay_secs(&self) -> u64 {
         let status = self.handle.status().await;
         let delay = status.ok().and_then(|status| status.voting_delay_ms);
         delay.unwrap_or_default().div_ceil(1000)
     }
 
-    /// What must be the same on all nodes, as it is here. Blocks while files are read.
+    /// Returns the digest of each item that must be the same on all nodes. Blocks on file I/O.
     fn detailed_digests(&self) -> DetailedDigests {
         let mut digests = self.read_shared_config().detailed_digests(VERSION);
         digests.overridden = self.overridden_definitions();
         digests
     }
 
-    /// The stored definitions of which a file gets all requests here, each with the name of the file: one with the same id, or
-    /// one that comes first and covers the same address.
+    /// Maps the id of each overridden stored definition to the file that overrides it. Such a file
+    /// has the same id, or is evaluated first and covers the same URLs.
     fn overridden_definitions(&self) -> BTreeMap<String, String> {
         let Some(services) = &self.services else {
             return BTreeMap::new();
@@ -158,7 +156,7 @@ impl Doctor {
         overridden
     }
 
-    /// Whether an application wants a code or a key of somebody.
+    /// Returns whether any service requires TOTP or WebAuthn.
     fn is_mfa_required(&self) -> bool {
         self.services.as_ref().is_some_and(|services| {
             let snapshot = services.registry().snapshot();
@@ -167,7 +165,7 @@ impl Doctor {
         })
     }
 
-    /// What the other nodes answer, by node.
+    /// Returns the digests of each peer that responds.
     async fn query_peers(&self) -> BTreeMap<String, DetailedDigests> {
         let Some(queries) = &self.peer_queries else {
             return BTreeMap::new();
@@ -181,7 +179,7 @@ impl Doctor {
             .collect()
     }
 
-    /// Waits until all nodes tell of the same key ring, or for as long as they may take to tell of a change.
+    /// Waits until all nodes report the same key ring, or until a change must have propagated.
     async fn wait_for_key_rings(&self) {
         let start = monotonic();
         let have_converged = || {
@@ -195,7 +193,7 @@ impl Doctor {
         }
     }
 
-    /// What each node tells about itself.
+    /// Returns the details that each node has published.
     pub(super) fn node_infos(&self) -> BTreeMap<NodeName, NodeInfo> {
         let notes = self.handle.notes().into_iter();
         notes
@@ -206,7 +204,8 @@ impl Doctor {
             .collect()
     }
 
-    /// What the nodes tell about themselves that an operator should know, a line for each. Reads no file.
+    /// Returns one line for each difference or override in the published node details. Reads no
+    /// file.
     pub(super) fn notices(&self) -> Vec<String> {
         let infos = self.node_infos();
         let local_node = self.handle.node();
@@ -236,7 +235,7 @@ impl Doctor {
         lines
     }
 
-    /// Writes this node's note anew; blocks while files are read.
+    /// Publishes this node's details. Blocks on file I/O.
     pub fn publish(&self) {
         let text = serde_json::to_string(&self.node_info(&self.read_shared_config()));
         let notes = GossipNotes::from([("now".to_owned(), text.unwrap_or_default())]);
@@ -245,19 +244,19 @@ impl Doctor {
         }
     }
 
-    /// Writes the note now and from time to time, until it is aborted.
+    /// Publishes this node's details now and then periodically, until the task is aborted.
     pub async fn run_publisher(self) {
         let mut ticks = tokio::time::interval(PUBLISH_INTERVAL);
         loop {
             ticks.tick().await;
             let doctor = self.clone();
-            // An error is a panic, which has been logged; the next turn tries again.
+            // An error is a panic, which has been logged. The next tick tries again.
             let _ = tokio::task::spawn_blocking(move || doctor.publish()).await;
         }
     }
 
-    /// The path on the listener for browsers that shows how a request arrived. It answers only with a token of the cluster,
-    /// which `castor doctor` gets over the administration socket.
+    /// Returns the route on the public listener that reports how a request arrived. It requires a
+    /// probe token, which `castor doctor` gets over the administration socket.
     pub fn probe_router(&self, prefix: &str, health: &Health) -> Router {
         Router::new()
             .route(&format!("{prefix}/doctor"), get(handle_probe))
@@ -290,7 +289,7 @@ impl Doctor {
         info
     }
 
-    /// A token for each key of the ring, that of the current one first.
+    /// Returns a token for each key of the ring, starting with the current key.
     fn probe_tokens(&self, expires: u64) -> Vec<String> {
         let ring = self.handle.keyring();
         let tokens = ring.iter().map(|key| {
@@ -312,7 +311,7 @@ impl Doctor {
         let now = self.handle.now();
         let presented = blake3::hash(token.as_bytes());
         expires.is_some_and(|expires: u64| {
-            // Compares digests, which takes the same time whatever differs.
+            // Digests are compared in constant time.
             (now..=now + 2 * PROBE_TOKEN_LIFETIME_MS).contains(&expires)
                 && self
                     .probe_tokens(expires)
@@ -321,7 +320,8 @@ impl Doctor {
         })
     }
 
-    /// All but the status and the sign-ins, with what the other nodes have `answered`. Blocks while files are read.
+    /// Builds the part of the diagnostics that comes from gossip, local files and the peers'
+    /// `responses`. Blocks on file I/O.
     fn collect_diagnostics(
         &self,
         responses: BTreeMap<String, DetailedDigests>,
@@ -381,7 +381,7 @@ impl Doctor {
     }
 }
 
-/// The protocols of programs that make a password enough for people who need a second factor elsewhere.
+/// Returns the API protocols that accept a password alone from users who otherwise need MFA.
 fn mfa_exempt_protocols(config: &Config) -> Vec<String> {
     let rules = &config.factors;
     let protocols = rules.exempt_protocols.iter();
@@ -397,7 +397,7 @@ fn mfa_exempt_protocols(config: &Config) -> Vec<String> {
         .collect()
 }
 
-/// The stored definitions that files replace, with the nodes that have the files.
+/// Maps each overridden definition to the nodes that have the overriding file.
 fn group_overrides(
     nodes: impl Iterator<Item = (String, BTreeMap<String, String>)>,
 ) -> BTreeMap<String, Vec<String>> {
@@ -412,7 +412,7 @@ fn group_overrides(
     overridden
 }
 
-/// When the first certificate in a file ends.
+/// Returns the earliest expiry of the certificates in a file.
 fn earliest_expiry(path: &Path) -> Option<i64> {
     let certificates = castor_config::pem::read_certificates(path).ok()?;
     let expiries = certificates.into_iter().filter_map(|certificate| {
@@ -439,7 +439,6 @@ fn certificate_files(config: &Config) -> Vec<CertificateFile> {
     files.collect()
 }
 
-/// Where this host keeps its logs.
 fn log_folder(config: &Config) -> PathBuf {
     let audit = config.audit.file.as_deref().and_then(Path::parent);
     audit.unwrap_or(Path::new("/var/log")).to_owned()
@@ -454,7 +453,8 @@ fn free_space_mib(folder: &Path) -> Option<u64> {
 
 /// `GET /admin/v1/doctor`.
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    // The console shows the rest on each refresh, which must not search the directories.
+    // This is separate because the console loads the other diagnostics on each refresh, and must
+    // not search the directories.
     let name_conflicts = accounts::find_name_conflicts(&admin).await;
     match admin.diagnostics().await {
         Ok(Some(diagnostics)) => Json(ClusterDiagnostics {
@@ -468,14 +468,14 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
 }
 
 impl Admin {
-    /// The nodes that have had other documents than this one for some seconds.
+    /// Returns the nodes whose documents have differed from this node's for several seconds.
     fn lagging_nodes(&self) -> Vec<String> {
         let documents = self.documents.iter();
         let nodes = documents.flat_map(castor_cluster::documents::Documents::diverged_peers);
         nodes.map(|node| node.to_string()).collect()
     }
 
-    /// Whether somebody has registered a second factor.
+    /// Returns whether any user has enrolled a second factor.
     fn has_factors(&self) -> bool {
         let documents = self.documents.as_ref();
         documents.is_some_and(|documents| {
@@ -484,7 +484,7 @@ impl Admin {
         })
     }
 
-    /// What differs between the nodes, a line for each.
+    /// Returns one line for each difference between the nodes.
     pub(super) fn notices(&self) -> Vec<String> {
         let lagging = self.lagging_nodes().into_iter().map(|node| {
             format!(
@@ -496,7 +496,7 @@ impl Admin {
         lagging.chain(doctor.flat_map(Doctor::notices)).collect()
     }
 
-    /// Everything that this node knows of the cluster; `None` if it was started without a doctor.
+    /// Collects the cluster diagnostics. Returns `None` if the node was started without a doctor.
     pub(crate) async fn diagnostics(&self) -> Result<Option<ClusterDiagnostics>, AdminError> {
         let Some(doctor) = self.doctor.clone() else {
             return Ok(None);

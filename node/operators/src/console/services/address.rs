@@ -1,10 +1,11 @@
-//! An address as people type it, and the pattern for all its pages.
+//! Converts a URL that an operator enters to a pattern that matches all pages below it.
 
 use castor_services::base_url::{METACHARACTERS, SUBPATH_SUFFIX};
 use castor_services::service_url::ServiceUrl;
 use castor_url::Url;
 
-/// The pattern for what somebody typed: an address, or a pattern already. `None` if it is neither.
+/// Converts a URL to a pattern, and returns a pattern unchanged. Returns `None` for any other
+/// input.
 pub(super) fn to_service_pattern(input: &str) -> Option<String> {
     if input.contains(['^', '$', '\\', '*', '(', '[', '{', '|']) {
         return Some(input.to_owned());

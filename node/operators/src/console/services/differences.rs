@@ -1,4 +1,4 @@
-//! Says in which fields two definitions differ.
+//! Compares two service definitions field by field.
 
 use std::collections::BTreeSet;
 
@@ -7,25 +7,22 @@ use serde_json::Value as Json;
 
 use super::fields::json_list;
 
-/// Most differences that are shown.
 const MAX_DIFFERENCES: usize = 100;
-/// Longest value that is shown, in characters.
 const MAX_VALUE_CHARS: usize = 300;
 /// Characters of a long value that are shown before the first difference.
 const CONTEXT_CHARS: usize = 60;
 
-/// A field that differs.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct FieldDifference {
-    /// Its place in the definition, such as `accessStrategy.enabled`.
+    /// The path of the field, such as `accessStrategy.enabled`.
     key: String,
-    /// Empty if it was not there.
+    /// Empty if the field was added.
     before: String,
-    /// Empty if it is no longer there.
+    /// Empty if the field was removed.
     after: String,
 }
 
-/// The fields that differ, by name. Secrets must have been replaced.
+/// Returns the differing fields, sorted by name. The caller must mask secrets first.
 pub(super) fn diff_definitions(before: &Json, after: &Json) -> Vec<FieldDifference> {
     let mut differences = Vec::new();
     compare("", before, after, &mut differences);
@@ -71,7 +68,7 @@ fn compare(key: &str, before: &Json, after: &Json, differences: &mut Vec<FieldDi
 fn format_value(value: &Json) -> String {
     match value {
         Json::Array(_) => json_list(value).join(", "),
-        // The package of a class says nothing to people.
+        // The Java package is of no interest to operators.
         Json::String(text) => match text.strip_prefix("org.apereo.cas.services.") {
             Some(class) => class.to_owned(),
             None => text.clone(),
@@ -81,7 +78,8 @@ fn format_value(value: &Json) -> String {
     }
 }
 
-/// A text that is not too long; otherwise its part around the first difference, which comes after so many characters.
+/// Shortens a long value to the part around the first difference, which follows `common_prefix`
+/// characters.
 fn excerpt(text: &str, common_prefix: usize) -> String {
     if text.chars().nth(MAX_VALUE_CHARS).is_none() {
         return text.to_owned();

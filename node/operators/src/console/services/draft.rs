@@ -1,4 +1,5 @@
-//! A definition while somebody works on it. The form names what it was made from, so no node keeps anything.
+//! A service definition that is being edited. The form carries the base version, so nodes keep no
+//! editing state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,35 +19,33 @@ use castor_services::{RegisteredService, connect, json, uploaded};
 use castor_util::clock;
 use castor_web::form::Form;
 
-/// Most attributes that can be ticked; others can be typed.
+/// The maximum number of attribute checkboxes. Other attributes can be typed in.
 const MAX_ATTRIBUTE_CHOICES: usize = 60;
-/// The order of a new definition: before those for all addresses, which have high numbers.
+/// Puts a new definition before the catch-all definitions, which have high numbers.
 const DEFAULT_EVALUATION_ORDER: i32 = 100;
-/// Says that the author saw no definition with this id.
+/// The base version of a definition that does not exist yet.
 const NO_VERSION: &str = "none";
 
-/// A definition on a page.
 pub(super) struct ServiceDraft {
     /// The id, as text.
     pub(super) key: String,
-    /// The version that it was made from, or `none`.
+    /// The version on which the draft is based, or `none`.
     pub(super) base_version: String,
-    /// What a new definition began as.
     pub(super) template: DraftTemplate,
-    /// What it was made from.
+    /// The definition before the edits.
     pub(super) base: Json,
     /// The fields as typed.
     pub(super) fields: ServiceFields,
-    /// The text as typed, by people who write the definition themselves.
+    /// The JSON as typed, if the operator edits it directly.
     pub(super) text: Option<String>,
 }
 
-/// What a new definition begins as.
+/// The starting point of a new definition.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DraftTemplate {
-    /// The id of the definition that it is a copy of, or nothing.
+    /// The id of the definition to copy, or empty.
     pub(super) copy_of: String,
-    /// `saml`, `oidc`, or nothing for an application that speaks CAS.
+    /// `saml`, `oidc`, or empty for CAS.
     pub(super) kind: String,
 }
 
@@ -67,18 +66,17 @@ impl DraftTemplate {
     }
 }
 
-/// A definition as it would be saved.
+/// A draft as it would be saved, with the results of validation.
 pub(super) struct ValidatedDraft {
     pub(super) text: String,
     pub(super) document: Json,
     pub(super) errors: Vec<FormError>,
-    /// What its author should know.
     pub(super) warnings: Vec<FormError>,
-    /// As a node reads it; its standing says whether it is good.
+    /// The parsed definition, which may be marked as invalid.
     pub(super) service: Option<Arc<RegisteredService>>,
 }
 
-/// What a version says, or null.
+/// Parses the content of a version. Returns JSON null if it is deleted or invalid.
 pub(super) fn parse_document(version: &DocumentVersion) -> Json {
     let content = version.content().unwrap_or_default();
     json::parse(content)
@@ -87,12 +85,12 @@ pub(super) fn parse_document(version: &DocumentVersion) -> Json {
 }
 
 impl SignedInRequest {
-    /// The date, for metadata that ends.
+    /// Returns the time against which the expiry of metadata is checked.
     pub(super) fn current_time(&self) -> Timestamp {
         clock::timestamp(self.site.sso.replica.date_now())
     }
 
-    /// The versions of a stored definition, the latest last.
+    /// Returns the versions of a stored definition, oldest first.
     pub(super) fn definition_versions(&self, key: &str) -> Vec<DocumentVersion> {
         let Some(documents) = self.site.admin.cluster_documents() else {
             return Vec::new();
@@ -104,7 +102,7 @@ impl SignedInRequest {
             .to_vec()
     }
 
-    /// The definition with this id as its author wrote it, from a file or from the cluster.
+    /// Loads the original JSON of a definition from its file or from the cluster.
     pub(super) async fn load_definition(&self, key: &str) -> Option<Json> {
         let snapshot = self.site.sso.services.snapshot();
         let file = key.parse().ok().and_then(|id| snapshot.source_file(id));
@@ -118,7 +116,7 @@ impl SignedInRequest {
 }
 
 impl ServiceDraft {
-    /// A new definition.
+    /// Starts a new definition.
     pub(super) async fn new(request: &SignedInRequest) -> Self {
         let key = request.site.sso.replica.date_now().to_string();
         let template = DraftTemplate::from_form(&request.query);
@@ -133,7 +131,7 @@ impl ServiceDraft {
         }
     }
 
-    /// The latest version of a stored definition.
+    /// Starts to edit a stored definition.
     pub(super) fn from_version(version: &DocumentVersion) -> Self {
         let base = parse_document(version);
         Self {
@@ -146,7 +144,7 @@ impl ServiceDraft {
         }
     }
 
-    /// What somebody sent.
+    /// Rebuilds the draft from a submitted form.
     pub(super) async fn from_submission(request: &SignedInRequest) -> Option<Self> {
         let param = |name| request.form.single(name).ok().flatten().unwrap_or_default();
         let (key, seen, template) = (
@@ -154,7 +152,7 @@ impl ServiceDraft {
             param("seen"),
             DraftTemplate::from_form(&request.form),
         );
-        // Ids are numbers, and this one becomes part of an address.
+        // The id becomes part of a URL, so check that it is a number.
         key.parse::<u64>().ok()?;
         let base = if seen == NO_VERSION {
             initial_document(request, key, &template).await
@@ -174,7 +172,7 @@ impl ServiceDraft {
         })
     }
 
-    /// Continues with what somebody else has saved meanwhile. What was typed stays.
+    /// Rebases the draft on a version that was saved concurrently, and keeps the operator's input.
     pub(super) fn rebase(&mut self, latest: Option<&DocumentVersion>) {
         match latest.filter(|latest| latest.content().is_some()) {
             Some(latest) => {
@@ -185,7 +183,7 @@ impl ServiceDraft {
         }
     }
 
-    /// Fills a new form with what the metadata in it says.
+    /// Fills a new form from the uploaded metadata.
     pub(super) fn prefill_from_metadata(&mut self, now: Timestamp) {
         let metadata = self.fields.saml.as_ref().map(|saml| &saml.metadata);
         let parsed = metadata.and_then(|text| uploaded::parse(text, now).ok());
@@ -194,14 +192,14 @@ impl ServiceDraft {
         }
     }
 
-    /// Puts metadata that somebody has given into the definition. One for a SAML application needs some.
+    /// Writes uploaded metadata into the definition. It is an error if a SAML definition has none.
     fn apply_metadata(&self, document: &mut Json, now: Timestamp) -> Option<FormError> {
         let text = &self.fields.saml.as_ref()?.metadata;
         if text.is_empty() {
             return needs_metadata(document).then(|| FormError::new("metadata", "metadata"));
         }
         match uploaded::parse(text, now) {
-            // Its users would be sent to another application.
+            // Accepting it would send the users to another SP.
             Ok(provider)
                 if document["serviceId"] != ""
                     && !uploaded::matches_entity(document, &provider.entity_id) =>
@@ -221,7 +219,7 @@ impl ServiceDraft {
         }
     }
 
-    /// Reads it as a node would.
+    /// Builds the definition and validates it as a node would.
     pub(super) fn validate(&self, now: Timestamp) -> ValidatedDraft {
         let mut document = self.base.clone();
         let (text, mut errors) = match &self.text {
@@ -246,7 +244,7 @@ impl ServiceDraft {
         }
         let form_error = |finding: &DefinitionDiagnostic| match self.text {
             Some(_) => FormError::for_raw_json(finding.to_string()),
-            // Metadata says for which SAML application it is.
+            // For an SP, `serviceId` comes from the metadata.
             None if self.fields.saml.is_some() && finding.key == "serviceId" => {
                 FormError::for_json_key(uploaded::METADATA_KEY, &finding.message)
             }
@@ -277,7 +275,6 @@ impl ServiceDraft {
         }
     }
 
-    /// The wanted change.
     pub(super) fn to_change(&self, text: String) -> DocumentChange {
         let precondition = self
             .base_version
@@ -291,13 +288,13 @@ impl ServiceDraft {
     }
 }
 
-/// Whether a definition for a SAML application does not say yet where its metadata is.
+/// Returns whether a SAML definition has neither metadata nor a metadata location.
 pub(super) fn needs_metadata(document: &Json) -> bool {
     let keys = [uploaded::METADATA_KEY, "metadataLocation"];
     keys.iter().all(|key| document[*key].is_null())
 }
 
-/// What a new definition begins with.
+/// Builds the initial JSON of a new definition.
 async fn initial_document(request: &SignedInRequest, key: &str, template: &DraftTemplate) -> Json {
     let id: u64 = key.parse().unwrap_or_default();
     let mut base = match template.copy_of.as_str() {
@@ -310,7 +307,7 @@ async fn initial_document(request: &SignedInRequest, key: &str, template: &Draft
     };
     if let Some(Json::Object(members)) = &mut base {
         members.insert("id".to_owned(), json!(id));
-        // Each application has its own.
+        // A copy must not share the credentials of the original.
         for credential in ["clientId", "clientSecret", "clientSecrets"] {
             members.shift_remove(credential);
         }
@@ -326,7 +323,7 @@ async fn initial_document(request: &SignedInRequest, key: &str, template: &Draft
     })
 }
 
-/// The attributes that Castor has heard of, and those that are chosen.
+/// Returns the chosen attributes, and other known attributes as suggestions.
 pub(super) fn attribute_choices(request: &SignedInRequest, chosen: &[String]) -> Vec<String> {
     let config = request.site.sso.config.load();
     let from_logins = request.session.tgt.principal.attributes.iter();

@@ -1,4 +1,5 @@
-//! `/console/applications/ID` and `/console/applications/new`: the form of one application, and its text for experts.
+//! `/console/applications/ID` and `/console/applications/new`: the form and the JSON editor for one
+//! service.
 
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Re
     }
 }
 
-/// A definition in a file: nobody can change it here.
+/// Shows a definition from a file, which is read-only in the console.
 async fn show_file_definition(
     request: &SignedInRequest,
     id: &str,
@@ -75,23 +76,24 @@ async fn show_file_definition(
     render_editor(request, draft, state).await
 }
 
-/// What a page shows beside the draft.
+/// What the editor shows in addition to the draft.
 #[derive(Default)]
 struct EditorState {
     status: StatusCode,
     file: Option<String>,
-    /// What this node reads in it, if that is known already.
+    /// The validation result, if it has been computed already.
     validated: Option<ValidatedDraft>,
-    /// Whether its mistakes are shown: those of an empty form are no surprise.
+    /// Errors of a new form are shown only after it has been submitted.
     is_submitted: bool,
     conflict: Option<Value>,
     trial: TrialForm,
-    /// The text that says that the application is connected now. Its secret is shown this once.
+    /// The key of the message that confirms a new OIDC client. Its secret is shown only on this
+    /// page.
     created_message: Option<&'static str>,
 }
 
-/// Reads a draft as a node would, and looks whether its SAML application has a definition already: nobody could tell which
-/// of the two counts.
+/// Validates a draft, and rejects a second definition for a SAML SP, because it would be unclear
+/// which one applies.
 fn validate_draft(request: &SignedInRequest, draft: &ServiceDraft) -> ValidatedDraft {
     let mut validated = draft.validate(request.current_time());
     let metadata = validated.document[uploaded::METADATA_KEY].as_str();
@@ -205,7 +207,8 @@ async fn render_editor(
     )
 }
 
-/// The result of a trial with this definition, and the definition that is tried before it.
+/// Returns the result of a trial with this definition, and the definition that takes precedence
+/// over it.
 async fn run_trial(
     request: &SignedInRequest,
     trial: &TrialForm,
@@ -227,7 +230,7 @@ async fn run_trial(
     )
 }
 
-/// The address of Castor that the application needs.
+/// Returns the URL of Castor to configure in the service.
 fn server_url(request: &SignedInRequest) -> String {
     let config = request.site.sso.config.load();
     let host = request.head.headers.get(http::header::HOST);
@@ -238,7 +241,7 @@ fn server_url(request: &SignedInRequest) -> String {
     }
 }
 
-/// `POST /console/applications/save`: saves a definition, or only tries it.
+/// `POST /console/applications/save`: saves or tests a definition.
 pub(super) async fn save(request: SignedInRequest) -> Response {
     let Some(draft) = ServiceDraft::from_submission(&request).await else {
         return request.context().error(ErrorPageKind::BadRequest);
@@ -248,7 +251,8 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
     }
     let mut trial = TrialForm::from_form(&request.form);
     let validated = validate_draft(&request, &draft);
-    // The enter key sends no button. It tries what is in the fields for trying, and saves otherwise.
+    // The Enter key submits no button value. Run a trial if its fields are filled in, and save
+    // otherwise.
     let is_trial = match request.form.single("do") {
         Ok(Some("save")) => false,
         Ok(Some("try")) => true,
@@ -292,7 +296,7 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
     }
 }
 
-/// The page of an application that is new, with what to type into it.
+/// Shows a new OIDC client with the settings and the secret that it needs.
 async fn show_new_client(request: &SignedInRequest, saved: &SavedChanges) -> Response {
     let Some(version) = saved.versions.first() else {
         return request.redirect(PATH);
@@ -304,12 +308,12 @@ async fn show_new_client(request: &SignedInRequest, saved: &SavedChanges) -> Res
     render_editor(request, ServiceDraft::from_version(version), state).await
 }
 
-/// The form of a SAML application, filled with what its metadata says.
+/// Shows the form of a SAML SP, filled from its metadata.
 async fn show_prefilled_form(request: &SignedInRequest, mut draft: ServiceDraft) -> Response {
     let now = request.current_time();
     draft.prefill_from_metadata(now);
     let mut validated = validate_draft(request, &draft);
-    // Nobody has seen the other fields yet.
+    // The operator has not seen the other fields yet.
     validated.errors.retain(|error| error.field == "metadata");
     let status = match validated.errors.is_empty() {
         true => StatusCode::OK,
@@ -324,7 +328,7 @@ async fn show_prefilled_form(request: &SignedInRequest, mut draft: ServiceDraft)
     render_editor(request, draft, state).await
 }
 
-/// The page again, with the reason and everything that was typed.
+/// Shows the editor again, with the error and the operator's input.
 async fn show_save_error(
     request: &SignedInRequest,
     mut draft: ServiceDraft,
@@ -350,7 +354,7 @@ async fn show_save_error(
     render_editor(request, draft, state).await
 }
 
-/// What somebody else has changed, and what saving all the same would change.
+/// Describes the concurrent change, and what saving the draft anyway would change.
 fn conflict_context(before: &Json, other: Option<&DocumentVersion>, yours: &Json) -> Value {
     let theirs = other.map(draft::parse_document).unwrap_or_default();
     let is_gone = other.is_none_or(|other| other.content().is_none());
@@ -369,7 +373,8 @@ fn conflict_context(before: &Json, other: Option<&DocumentVersion>, yours: &Json
     }
 }
 
-/// The text that says where a change has arrived, and whether the application is closed now.
+/// Selects the message that reports how far a change was replicated, and whether the service is now
+/// disabled.
 pub(super) fn saved_message_key(saved: &SavedChanges) -> &'static str {
     let is_closed = |version: &DocumentVersion| {
         ServiceFields::from_document(&draft::parse_document(version)).is_disabled()
@@ -383,7 +388,7 @@ pub(super) fn saved_message_key(saved: &SavedChanges) -> &'static str {
 }
 
 impl SignedInRequest {
-    /// Makes changes in the name of the person, and waits until this node uses them.
+    /// Saves changes as the current operator, and waits until this node has applied them.
     pub(in crate::console) async fn save_changes(
         &self,
         changes: Vec<DocumentChange>,
@@ -392,7 +397,7 @@ impl SignedInRequest {
         let Some(documents) = admin.cluster_documents().cloned() else {
             return Err(DocumentChangeError::NotReady);
         };
-        // In a task of its own: the record must have the change even if the browser has gone.
+        // Use a separate task, so that the change is audited even if the browser disconnects.
         let job =
             tokio::spawn(async move { admin.apply_changes(&documents, &actor, changes).await });
         let saved = job.await;

@@ -1,4 +1,4 @@
-//! The second factor that an application demands: one choice in the form, `multifactorPolicy` in the definition.
+//! Converts between the MFA choice in the form and `multifactorPolicy` in the definition.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -9,7 +9,8 @@ const POLICY_KEY: &str = "multifactorPolicy";
 const PROVIDERS_KEY: &str = "multifactorAuthenticationProviders";
 const FAILURE_MODE_KEY: &str = "failureMode";
 
-/// The choices that the form has beside the present one. Those with Duo need it to be set up.
+/// Returns the choices to offer. Those with Duo are omitted unless Duo is configured or already
+/// chosen.
 pub(super) fn available_choices(has_duo: bool, current: &str) -> Vec<&'static str> {
     let is_offered = |(choice, factors): &(&str, Vec<Factor>)| {
         has_duo || *choice == current || !factors.contains(&Factor::Duo)
@@ -17,7 +18,8 @@ pub(super) fn available_choices(has_duo: bool, current: &str) -> Vec<&'static st
     choices().filter(is_offered).map(|(name, _)| name).collect()
 }
 
-/// The choices, with what they demand: nothing, any factor of Castor's, one of a kind, or any at all.
+/// Returns each choice with the factors that it accepts: none, any built-in factor, one specific
+/// factor, or all.
 fn choices() -> impl Iterator<Item = (&'static str, Vec<Factor>)> {
     let kinds = Factor::BUILT_IN.into_iter().rev().chain([Factor::Duo]);
     let kinds = kinds.map(|factor| (factor.names().label, vec![factor]));
@@ -27,11 +29,11 @@ fn choices() -> impl Iterator<Item = (&'static str, Vec<Factor>)> {
         .chain([("all", Factor::ALL.to_vec())])
 }
 
-/// The choice that says the same as a definition; [`OTHER`] if none does.
+/// Returns the choice that is equivalent to the definition, or [`OTHER`] if there is none.
 pub(super) fn read_choice(document: &Json) -> String {
     let policy = document[POLICY_KEY].as_object();
     let mut members = policy.into_iter().flatten();
-    // What Apereo CAS writes for a member that nobody has set.
+    // Apereo CAS writes these values for unset members.
     let is_unset = |value: &Json| matches!(value, Json::Null | Json::Bool(false));
     let is_supported = |name: &str| ["@class", PROVIDERS_KEY, FAILURE_MODE_KEY].contains(&name);
     let is_simple = members.all(|(name, value)| is_supported(name) || is_unset(value));
@@ -59,7 +61,7 @@ pub(super) fn write_choice(choice: &str, document: &mut Map<String, Json>) {
                 "@class": format!("{JAVA_PACKAGE}DefaultRegisteredServiceMultifactorPolicy"),
                 PROVIDERS_KEY: ["java.util.HashSet", ids],
             });
-            // The form does not show it.
+            // Preserve the failure mode, which the form does not show.
             if let Some(mode) = document
                 .get(POLICY_KEY)
                 .and_then(|before| before.get(FAILURE_MODE_KEY))

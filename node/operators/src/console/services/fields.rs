@@ -1,7 +1,8 @@
-//! The fields of the form for an application, and the definition that they change.
+//! Converts between the fields of the service form and the JSON definition.
 //!
-//! A field that says what it said before changes nothing, and no field touches what it does not know. So a definition that was
-//! written by hand survives every save. Where it says more than a field can show, the field has the value `other`.
+//! An unchanged field writes nothing, and unknown JSON members are left alone, so a handwritten
+//! definition survives every save. A field has the value `other` if it cannot represent the
+//! definition.
 
 use serde::Serialize;
 use serde_json::{Map, Value as Json, json};
@@ -16,12 +17,12 @@ use castor_services::connect;
 use castor_web::form::Form;
 
 pub(super) const JAVA_PACKAGE: &str = "org.apereo.cas.services.";
-/// Says more than the form can show.
+/// The value of a field that cannot represent the definition.
 pub(super) const OTHER: &str = "other";
 
 type JsonObject = Map<String, Json>;
 
-/// What the form shows, as text.
+/// The values of the form fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct ServiceFields {
     pub(super) name: String,
@@ -44,21 +45,21 @@ pub(super) struct ServiceFields {
     sso: String,
     proxy: String,
     logout: String,
-    /// What only SAML applications have.
+    /// The fields of a SAML SP.
     pub(super) saml: Option<SamlFields>,
-    /// What only those with OpenID Connect or OAuth 2 have.
+    /// The fields of an OIDC or OAuth 2 client.
     pub(super) oidc: Option<OidcFields>,
 }
 
-/// A mistake in a field.
+/// An error or warning in the form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct FormError {
     /// The field; empty for the whole form.
     pub(super) field: &'static str,
-    /// The text `mistake_` and this.
+    /// Without the prefix `mistake_`.
     #[serde(rename = "text")]
     pub(super) message_key: &'static str,
-    /// What the reader of definitions says, in English.
+    /// The message of the definition parser, in English.
     #[serde(rename = "says")]
     pub(super) detail: String,
 }
@@ -72,12 +73,12 @@ impl FormError {
         }
     }
 
-    /// A text has another id than the page.
+    /// The id in the JSON differs from that of the page.
     pub(super) fn id_mismatch() -> Self {
         Self::new("", "id")
     }
 
-    /// What the disks or the other nodes complain about.
+    /// The disk or the peers refused the change.
     pub(super) fn save_failed(detail: String) -> Self {
         Self {
             detail,
@@ -85,7 +86,7 @@ impl FormError {
         }
     }
 
-    /// What the reader of definitions says about a key. The page names the field that stands for it.
+    /// Attaches a parser message about a JSON key to the corresponding form field.
     pub(super) fn for_json_key(key: &str, detail: &str) -> Self {
         let (first, inner) = key.split_once('.').unwrap_or((key, ""));
         let field = match first {
@@ -107,7 +108,7 @@ impl FormError {
         }
     }
 
-    /// What the reader of definitions says about a text that somebody has written.
+    /// Wraps a parser message about JSON that was edited directly.
     pub(super) fn for_raw_json(detail: String) -> Self {
         Self {
             detail,
@@ -141,7 +142,7 @@ pub(super) fn class_name(value: &Json) -> &str {
     class.rsplit('.').next().unwrap_or_default()
 }
 
-/// A list, which Apereo CAS writes with the name of its Java class: `["java.util.HashSet", ["a"]]`.
+/// Reads a list, which Apereo CAS may wrap with its Java class: `["java.util.HashSet", ["a"]]`.
 pub(super) fn json_list(value: &Json) -> Vec<String> {
     match value {
         Json::Array(items) => match items.as_slice() {
@@ -155,7 +156,7 @@ pub(super) fn json_list(value: &Json) -> Vec<String> {
     }
 }
 
-/// What somebody typed into a field. One that is missing says the same as before.
+/// Returns the trimmed value of a form field, or `previous` if the field is missing.
 pub(super) fn field_or(form: &Form, name: &'static str, previous: &str) -> String {
     if !form.has(name) {
         return previous.to_owned();
@@ -164,7 +165,7 @@ pub(super) fn field_or(form: &Form, name: &'static str, previous: &str) -> Strin
     text.replace("\r\n", "\n").trim().to_owned()
 }
 
-/// The value that a pattern means, if it means one.
+/// Returns the literal that a pattern matches, if it matches exactly one string.
 fn pattern_literal(pattern: &str) -> Option<String> {
     let inner = pattern.strip_prefix('^')?.strip_suffix('$')?;
     let mut value = String::new();
@@ -187,7 +188,8 @@ fn exact_pattern(value: &str) -> String {
     format!("^{}$", escaped.collect::<String>())
 }
 
-/// The one attribute that people need, with its values.
+/// Returns the required attribute and its values, if there is exactly one and all its values are
+/// literal.
 fn required_attribute(strategy: &Json) -> Option<(String, Vec<String>)> {
     let rules = strategy["requiredAttributes"].as_object()?;
     let mut rules = rules.iter().filter(|(name, _)| *name != "@class");
@@ -201,7 +203,6 @@ fn required_attribute(strategy: &Json) -> Option<(String, Vec<String>)> {
 }
 
 impl ServiceFields {
-    /// What a definition says.
     pub(super) fn from_document(document: &Json) -> Self {
         let pattern = json_text(&document["serviceId"]);
         let is_pattern = document["matchingStrategy"].is_null();
@@ -260,7 +261,6 @@ impl ServiceFields {
         fields
     }
 
-    /// Whether nobody gets in.
     pub(super) fn is_disabled(&self) -> bool {
         self.enabled == "no"
     }
@@ -294,7 +294,7 @@ impl ServiceFields {
         }
     }
 
-    /// What somebody typed. A field that is missing says the same as before.
+    /// Returns the fields with the submitted values. Missing fields keep their values.
     pub(super) fn with_form(&self, form: &Form) -> Self {
         let field = |name: &'static str, before: &String| field_or(form, name, before);
         let mut attributes: Vec<String> = self.attributes.clone();
@@ -332,7 +332,7 @@ impl ServiceFields {
         }
     }
 
-    /// Changes a definition as far as the fields say something else than it does.
+    /// Writes the changed fields into the definition, and returns the errors.
     pub(super) fn apply(&self, document: &mut Json) -> Vec<FormError> {
         let before = Self::from_document(document);
         let mut errors = Vec::new();
@@ -367,7 +367,7 @@ impl ServiceFields {
         if !eq_ignoring_whitespace(&self.logout, &before.logout) {
             put("logoutUrl", optional(&self.logout));
         }
-        // Metadata says for which SAML application it is.
+        // For an SP, `serviceId` comes from the metadata.
         let is_address = self.saml.is_none();
         if is_address
             && (!eq_ignoring_whitespace(&self.address, &before.address) || self.address.is_empty())
@@ -510,12 +510,12 @@ impl ServiceFields {
     }
 }
 
-/// Whether a browser could have made one text of the other: fields for one line have no line breaks.
+/// White space is ignored because browsers do not keep line breaks in single-line fields.
 fn eq_ignoring_whitespace(a: &str, b: &str) -> bool {
     a.split_whitespace().eq(b.split_whitespace())
 }
 
-/// The object below a key, made with this class if it is missing.
+/// Returns the object at `key`, and creates it with this class if it is missing.
 fn object_or_insert<'a>(
     document: &'a mut JsonObject,
     key: &str,
@@ -536,7 +536,7 @@ mod tests {
         Form::parse(text.as_bytes()).unwrap()
     }
 
-    /// The definition after somebody has sent this form.
+    /// Applies a form body to a definition.
     fn submit(document: &Json, body: &str) -> (Json, Vec<FormError>) {
         let mut document = document.clone();
         let fields = ServiceFields::from_document(&document).with_form(&form(body));

@@ -1,4 +1,5 @@
-//! The versions of an application's definition, and the changes that need no form: on, off, delete, restore.
+//! The version history of a service definition, and the actions enable, disable, delete and
+//! restore.
 
 use axum::extract::Path;
 use axum::response::Response;
@@ -57,7 +58,8 @@ pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Re
     )
 }
 
-/// What happens at the address of a definition when it is gone: the text `delete_` and this, with a name.
+/// Describes what would handle the definition's URLs after its deletion. `what` selects the message
+/// `delete_{what}`.
 fn deletion_effect(request: &SignedInRequest, id: &str) -> Value {
     let services = &request.site.sso.services;
     let service = id.parse().ok().and_then(|id| services.by_id(id));
@@ -76,7 +78,8 @@ fn deletion_effect(request: &SignedInRequest, id: &str) -> Value {
     }
 }
 
-/// `POST /console/applications/change`: does what the button `do` says with the definition `id`.
+/// `POST /console/applications/change`: applies the action in the field `do` to the definition
+/// `id`.
 pub(super) async fn change(request: SignedInRequest) -> Response {
     let param = |name| request.form.single(name).ok().flatten().unwrap_or_default();
     let id = param("id").to_owned();
@@ -126,7 +129,7 @@ pub(super) async fn change(request: SignedInRequest) -> Response {
     }
 }
 
-/// What a version says, but switched on or off.
+/// Returns the content of a version with the service enabled or disabled.
 fn with_enabled(version: &DocumentVersion, enabled: bool) -> String {
     let mut document = parse_document(version);
     let mut fields = ServiceFields::from_document(&document);

@@ -1,16 +1,16 @@
-//! `/console/applications`: which applications people can sign in to, and what these learn.
+//! `/console/applications`: lists and edits service definitions.
 //!
 //! | file | subject |
 //! |---|---|
 //! | here | the list |
-//! | [`edit`] | one application: its form, and its text for experts |
-//! | [`history`] | earlier versions, and buttons that need no form |
-//! | [`draft`] | a definition while somebody works on it |
-//! | [`fields`], [`address`] | the form, and the definition that it changes |
-//! | [`factor`] | the second factor that it demands |
-//! | [`saml`], [`oidc`] | what only applications with SAML or OpenID Connect have there |
-//! | [`trial`] | tries an address and a person |
-//! | [`differences`] | says in which fields two definitions differ |
+//! | [`edit`] | the form and the JSON editor for one service |
+//! | [`history`] | earlier versions, and the actions enable, disable, delete and restore |
+//! | [`draft`] | a definition that is being edited |
+//! | [`fields`], [`address`] | conversion between the form and the definition |
+//! | [`factor`] | the MFA policy |
+//! | [`saml`], [`oidc`] | the fields for SAML SPs and OIDC clients |
+//! | [`trial`] | tests a definition with a URL and a user |
+//! | [`differences`] | compares two definitions field by field |
 
 mod address;
 mod differences;
@@ -85,9 +85,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/applications";
-/// Applications on one page.
 const PAGE_SIZE: usize = 50;
-/// Most deleted applications that are listed.
 const MAX_DELETED_ROWS: usize = 50;
 
 fn routes(console: &Console) -> Router<Console> {
@@ -149,7 +147,7 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-/// Whether somebody means this one: by its name, its id, or a part of its address.
+/// Matches a lowercase search term against the name, the id, the client id and the URL pattern.
 fn matches_search(service: &RegisteredService, needle: &str) -> bool {
     needle.is_empty()
         || service.name.to_lowercase().contains(needle)
@@ -186,7 +184,7 @@ fn service_row(snapshot: &RegistrySnapshot, service: &RegisteredService) -> Valu
     }
 }
 
-/// Definitions that somebody has deleted, the latest first.
+/// Returns the deleted definitions, latest first.
 fn deleted_rows(request: &SignedInRequest) -> Vec<Value> {
     let Some(documents) = request.site.admin.cluster_documents() else {
         return Vec::new();

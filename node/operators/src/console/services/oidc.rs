@@ -1,4 +1,5 @@
-//! What only the form of an application with OpenID Connect has, and what operators type into the application afterwards.
+//! The form fields of an OIDC client, and the settings that the operator enters in the client
+//! afterwards.
 
 use axum::response::Response;
 use castor_api::oidc::OidcClient;
@@ -15,19 +16,18 @@ use serde_json::{Value as Json, json};
 use super::fields::{FormError, ServiceFields, field_or, json_text};
 use crate::console::SignedInRequest;
 
-/// What the form shows, as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct OidcFields {
-    /// The name of one of [`CLIENT_PRESETS`], or nothing for another one.
+    /// The name of one of [`CLIENT_PRESETS`], or empty for a generic client.
     #[serde(rename = "app")]
     preset: String,
-    /// `server`, or `device` if the application runs in a browser or on a phone.
+    /// `server`, or `device` if the client runs in a browser or on a phone.
     #[serde(rename = "runs")]
     client_type: String,
 }
 
 impl OidcFields {
-    /// What a definition says; `None` if it is for another protocol.
+    /// Returns `None` if the definition is for another protocol.
     pub(super) fn from_document(document: &Json) -> Option<Self> {
         let class = json_text(&document["@class"]);
         ServiceProtocol::from_class(&class)
@@ -41,7 +41,7 @@ impl OidcFields {
             })
     }
 
-    /// What somebody typed.
+    /// Returns the fields with the submitted values.
     pub(super) fn with_form(&self, form: &Form) -> Self {
         Self {
             preset: field_or(form, "app", &self.preset),
@@ -49,12 +49,12 @@ impl OidcFields {
         }
     }
 
-    /// The redirect URIs of a definition, one a line, if it lists them.
+    /// Returns the redirect URIs, one per line, if the pattern is a list of literals.
     pub(super) fn redirect_uris(pattern: &str) -> Option<String> {
         connect::pattern_to_uris(pattern).map(|uris| uris.join("\n"))
     }
 
-    /// The pattern for what somebody typed: redirect URIs, one a line, or the address of a well-known application.
+    /// Builds the pattern from redirect URIs, one per line, or from the base URL of a preset.
     pub(super) fn redirect_pattern(&self, input: &str) -> Result<String, FormError> {
         let lines = input.split_whitespace();
         let uris: Vec<String> = match ClientPreset::find(&self.preset) {
@@ -104,7 +104,7 @@ pub(super) async fn create_key(request: SignedInRequest) -> Response {
     }
 }
 
-/// A warning if the application shall learn claims that nobody has.
+/// Returns a warning if the client is to receive claims that map to no attribute.
 pub(super) async fn missing_claims(
     request: &SignedInRequest,
     fields: &ServiceFields,
@@ -120,7 +120,7 @@ pub(super) async fn missing_claims(
     })
 }
 
-/// What the page of an application shows. With `is_new` it has the secret, which no later page shows.
+/// Builds the template context of a client. The secret is included only if `is_new`.
 pub(super) fn page_context(
     request: &SignedInRequest,
     service: Option<&RegisteredService>,
@@ -134,7 +134,7 @@ pub(super) fn page_context(
             ..client
         });
     let configured = client.as_ref().zip(provider.addresses.as_ref());
-    // The redirect URI says which well-known application it is.
+    // The preset is recognized by its redirect URI.
     let settings = configured.and_then(|(client, addresses)| {
         let mut presets = CLIENT_PRESETS.iter();
         let preset = presets.find(|preset| preset.matches_uris(&client.redirect_uris))?;

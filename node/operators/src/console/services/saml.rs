@@ -1,4 +1,4 @@
-//! What only the form of a SAML application has: its metadata, and how people and attributes are named and protected there.
+//! The form fields of a SAML SP: metadata, `NameID`, attribute names, signing and encryption.
 
 use castor_saml::metadata::ServiceProvider;
 use jiff::Timestamp;
@@ -15,15 +15,13 @@ use castor_services::attribute_names::attribute_urn;
 use castor_services::uploaded;
 use castor_web::form::Form;
 
-/// The formats of names that can be chosen.
 const NAME_ID_FORMATS: [&str; 4] = ["transient", "persistent", "emailAddress", "unspecified"];
-/// Most lines about metadata on a page; a federation has thousands of applications.
+/// A federation has thousands of SPs.
 const MAX_METADATA_ROWS: usize = 20;
 
-/// What the form shows, as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct SamlFields {
-    /// Metadata that somebody has pasted or chosen; empty if nothing new.
+    /// Newly pasted or uploaded metadata, or empty.
     pub(super) metadata: String,
     /// `asked`, one of [`NAME_ID_FORMATS`] or `other`
     name_id: String,
@@ -38,7 +36,7 @@ pub(super) struct SamlFields {
 }
 
 impl SamlFields {
-    /// What a definition says; `None` if it is for another protocol.
+    /// Returns `None` if the definition is for another protocol.
     pub(super) fn from_document(document: &Json) -> Option<Self> {
         let format = json_text(&document["requiredNameIdFormat"]);
         let short = format.rsplit(':').next().unwrap_or_default();
@@ -74,9 +72,9 @@ impl SamlFields {
         })
     }
 
-    /// What somebody typed. A field that is missing says the same as before.
+    /// Returns the fields with the submitted values. Missing fields keep their values.
     pub(super) fn with_form(&self, form: &Form) -> Self {
-        // A file that is no text must not look like a file that nobody has chosen.
+        // A file that is not text must not be mistaken for no file.
         let is_text = form.single("metadata_file").is_ok();
         let file = field_or(form, "metadata_file", "");
         let metadata = match (is_text, file.as_str()) {
@@ -95,7 +93,7 @@ impl SamlFields {
         }
     }
 
-    /// Changes a definition as far as the fields say something else than it does, but for its metadata.
+    /// Writes the changed fields, except the metadata, into the definition.
     pub(super) fn apply(
         &self,
         before: &Self,
@@ -145,7 +143,7 @@ impl SamlFields {
     }
 }
 
-/// The attributes of a policy that does nothing but give them their official names.
+/// Returns the attributes of a policy that only maps them to their standard URI names.
 pub(super) fn read_uri_name_mapping(policy: &Json) -> Option<Vec<String>> {
     let is_mapped = class_name(policy) == "ReturnMappedAttributeReleasePolicy";
     let map = policy["allowedAttributes"].as_object();
@@ -161,7 +159,7 @@ pub(super) fn read_uri_name_mapping(policy: &Json) -> Option<Vec<String>> {
     names.filter(|names| !names.is_empty())
 }
 
-/// The attributes of such a policy, as a definition has them.
+/// Builds the `allowedAttributes` that map attributes to their standard URI names.
 pub(super) fn build_uri_name_mapping(attributes: &[String]) -> Json {
     let class = [("@class".to_owned(), json!("java.util.TreeMap"))];
     let names = attributes.iter().map(|friendly_name| {
@@ -172,7 +170,7 @@ pub(super) fn build_uri_name_mapping(attributes: &[String]) -> Json {
 }
 
 impl ServiceFields {
-    /// Fills the form with what a new application says about itself.
+    /// Fills the form from the metadata of a new SP.
     pub(super) fn prefill_from(&mut self, provider: &ServiceProvider) {
         if self.name.is_empty() {
             uploaded::display_name(provider).clone_into(&mut self.name);
@@ -197,7 +195,7 @@ impl ServiceFields {
     }
 }
 
-/// What the page shows of an application, and which of its wishes its metadata tells already.
+/// Builds the template context of an SP, including which options its metadata leaves open.
 pub(super) fn page_context(provider: Option<&ServiceProvider>) -> Value {
     let specifies_signing = |provider: &ServiceProvider| {
         provider.want_assertions_signed
@@ -218,7 +216,7 @@ fn parse_millis(text: &Option<Option<String>>) -> Option<i64> {
     Some(timestamp.as_millisecond())
 }
 
-/// The state of the metadata of a definition, as `castor saml list` has it.
+/// Returns the state of a definition's metadata, as `castor saml list` shows it.
 pub(super) fn metadata_status(
     request: &SignedInRequest,
     key: &str,
@@ -231,7 +229,7 @@ pub(super) fn metadata_status(
         definitions.any(|definition| Some(*definition) == id)
     };
     let covered: Vec<&ServiceProviderInfo> = providers.iter().filter(is_covered).collect();
-    // What is wrong must not be cut off.
+    // Problems come first, so that they are not truncated.
     let (broken, healthy): (Vec<&ServiceProviderInfo>, Vec<&ServiceProviderInfo>) =
         covered.iter().copied().partition(|sp| sp.problem.is_some());
     let rows = broken
@@ -248,7 +246,7 @@ pub(super) fn metadata_status(
             }
         });
     let mut rows: Vec<Value> = rows.collect();
-    // The node may be about to read what was saved a moment ago.
+    // The node may not have loaded metadata that was just saved.
     if let Some(provider) = provider.filter(|_| rows.is_empty()) {
         let until = provider.validity.valid_until;
         rows.push(context! {

@@ -1,4 +1,4 @@
-//! Tries an address, and a person there, with the definitions in force or with a draft.
+//! Tests how the active definitions or a draft would treat a service URL and a user.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,15 +21,15 @@ use castor_services::release::ReleasedAttributes;
 use castor_services::service_url::ServiceUrl;
 use castor_web::form::Form;
 
-/// Definitions that are named beside the one that counts.
+/// How many other matching definitions are listed.
 const MAX_OTHER_MATCHES: usize = 2;
 
-/// What somebody wants to try.
+/// The input of a trial.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TrialForm {
     url: String,
     user: String,
-    /// From where the person comes.
+    /// The user's IP address.
     address: String,
 }
 
@@ -44,7 +44,6 @@ impl TrialForm {
         }
     }
 
-    /// Tries this address if none was named.
     pub(super) fn set_default_url(&mut self, url: &str) {
         if self.url.is_empty() {
             url.clone_into(&mut self.url);
@@ -55,12 +54,12 @@ impl TrialForm {
         !self.url.is_empty() || !self.user.is_empty()
     }
 
-    /// Whether somebody means the entity id of a SAML application, or the address of another one.
+    /// Guesses whether the input is the entity id of a SAML SP or a CAS service URL.
     pub(super) fn protocol(&self, snapshot: &RegistrySnapshot) -> ServiceProtocol {
         let is_entity_id = snapshot
             .service_provider(&self.url, &[])
             .is_ok_and(|service| {
-                // A definition for a whole federation covers nearly every address.
+                // A definition for a whole federation matches nearly every URL.
                 ServiceIdentity::from_service(service).is_some()
                     || snapshot.definition_for(&self.url, None).is_err()
             });
@@ -71,7 +70,7 @@ impl TrialForm {
         }
     }
 
-    /// The fields as typed, without a result.
+    /// Builds the template context with the input but no result.
     pub(super) fn empty_context(&self) -> Value {
         self.context_with(Value::from(()))
     }
@@ -85,7 +84,7 @@ impl TrialForm {
         }
     }
 
-    /// The fields as typed, and the result if there is anything to try.
+    /// Runs the trial if a URL is given, and builds the template context.
     pub(super) async fn run(
         &self,
         request: &SignedInRequest,
@@ -152,7 +151,7 @@ impl TrialForm {
             }
         };
         let user = self.resolve_user(request, &address).await;
-        // Each definition is compared with the address.
+        // The URL is matched against every definition.
         let job = tokio::task::spawn_blocking(move || {
             let (matchable, plain) = (parsed.matchable(), parsed.normalized());
             let target = DryRunUrl {
@@ -237,7 +236,7 @@ fn result_context(result: &DryRunResult) -> Value {
     }
 }
 
-/// Some decisions about attributes, each with the end of the key of its text, `decided_`.
+/// Returns the selected release decisions. `rule` selects the message `decided_{rule}`.
 fn decision_rows(
     released: &ReleasedAttributes,
     predicate: impl Fn(&&ReleaseDecision) -> bool,
@@ -253,7 +252,7 @@ fn decision_rows(
         .collect()
 }
 
-/// The texts `factor_` and `rule_` and these.
+/// Selects the messages `factor_{factor}` and `rule_{rule}`.
 fn mfa_context(requirement: &MfaRequirement) -> Value {
     let factor = match requirement.factors.as_slice() {
         [] => "none",
@@ -268,7 +267,7 @@ fn mfa_context(requirement: &MfaRequirement) -> Value {
     context! { factor, rule => requirement.reason.as_str(), from }
 }
 
-/// The text `refused_` and this, and what it is about.
+/// Returns the suffix of the message key `refused_…`, and the argument of the message.
 fn refusal_message(refusal: &DryRunDenial) -> (&'static str, String) {
     match refusal {
         DryRunDenial::InvalidDefinition => ("broken", String::new()),
@@ -286,7 +285,7 @@ fn service_summary(service: &RegisteredService) -> Value {
     context! { id => service.id, name => service.name.as_str(), order => service.evaluation_order }
 }
 
-/// What a draft would be among the definitions in force: warnings of its reader, and the definition that is tried before it.
+/// Returns the active definition that would take precedence over the draft.
 pub(super) fn shadowing_definition(
     snapshot: &RegistrySnapshot,
     draft: &RegisteredService,
@@ -294,7 +293,7 @@ pub(super) fn shadowing_definition(
     find_shadowing(snapshot, draft).map(|other| service_summary(&other))
 }
 
-/// A definition for people who may not see its secrets.
+/// Returns a copy of the definition with its secrets masked.
 pub(super) fn without_secrets(document: &serde_json::Value) -> serde_json::Value {
     let mut document = document.clone();
     mask_secrets(&mut document);

@@ -1,4 +1,5 @@
-//! `/console/settings`: the settings of the whole cluster, who set them, and a form for each key that can be shared.
+//! `/console/settings`: lists the cluster-wide settings with their authors, and has a form for
+//! each.
 
 mod notice;
 
@@ -42,7 +43,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/settings";
-/// Says that the author saw no setting.
+/// The base version of a setting that is not set.
 const NO_VERSION: &str = "none";
 
 fn routes(console: &Console) -> Router<Console> {
@@ -56,13 +57,13 @@ fn routes(console: &Console) -> Router<Console> {
         .route(&console.full_path("/settings/{key}"), get(show))
 }
 
-/// The keys that can be shared.
+/// Returns the settings that can be stored in the cluster, except secrets.
 fn shared_settings() -> Vec<SettingSpec> {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     keys.filter(|spec| spec.shareable && !spec.secret).collect()
 }
 
-/// A value for people: a text without its quotes.
+/// Formats a TOML value for display. Strings lose their quotes.
 fn display_value(value: &str) -> String {
     let table = format!("value = {value}").parse::<toml::Table>();
     match table.ok().and_then(|mut table| table.remove("value")) {
@@ -72,7 +73,7 @@ fn display_value(value: &str) -> String {
 }
 
 impl SignedInRequest {
-    /// The versions of a setting, the latest last.
+    /// Returns the versions of a setting, oldest first.
     fn setting_versions(&self, key: &str) -> Vec<DocumentVersion> {
         let Some(documents) = self.site.admin.cluster_documents() else {
             return Vec::new();
@@ -84,7 +85,7 @@ impl SignedInRequest {
             .to_vec()
     }
 
-    /// The number of the latest version, for a form.
+    /// Returns the base version for a form.
     fn latest_setting_version(&self, key: &str) -> String {
         let versions = self.setting_versions(key);
         let latest = versions.last().filter(|latest| latest.content().is_some());
@@ -95,7 +96,7 @@ impl SignedInRequest {
     }
 }
 
-/// A change by somebody who saw this version.
+/// Builds a change that applies only if `base_version` is still current.
 fn setting_change(key: &str, content: Option<String>, base_version: &str) -> DocumentChange {
     DocumentChange {
         id: DocumentId::new(SETTING, key),
@@ -146,7 +147,7 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-/// The value in force on this node.
+/// Returns the value that this node uses.
 fn effective_value(resolved: &ResolvedSetting) -> String {
     let value = resolved.value.as_ref().filter(|_| !resolved.secret);
     value
@@ -158,7 +159,7 @@ async fn show(Path(key): Path<String>, request: SignedInRequest) -> Response {
     render_setting(&request, &key, None, "")
 }
 
-/// The page of a key, perhaps with what somebody typed and why it was refused.
+/// Renders the page of a setting, optionally with rejected input and its error.
 fn render_setting(
     request: &SignedInRequest,
     key: &str,

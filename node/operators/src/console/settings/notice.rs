@@ -1,4 +1,5 @@
-//! `/console/settings/notice`: the notice above the login form, in English and German, with its begin and end.
+//! `/console/settings/notice`: edits the notice above the login form, in English and German, and
+//! its start and end.
 
 use axum::response::Response;
 use castor_documents::DocumentVersion;
@@ -10,7 +11,7 @@ use minijinja::context;
 use super::{PATH, display_value, error_message, setting_change};
 use crate::console::SignedInRequest;
 
-/// The texts and the moments.
+/// The settings that the form edits.
 const KEYS: [&str; 4] = [
     "web.notice.text.en",
     "web.notice.text.de",
@@ -25,11 +26,10 @@ const TRANSLATIONS: [&str; 5] = [
     "web.notice.text.zh",
     "web.notice.text.other",
 ];
-/// Differences to UTC that are in use, in minutes.
+/// UTC offsets that are not whole hours, in minutes.
 const FRACTIONAL_OFFSETS: [i32; 9] = [-570, -210, -150, 210, 270, 330, 345, 390, 570];
 const UTC: &str = "+00:00";
 
-/// What the form shows.
 struct NoticeForm {
     values: [String; 4],
     zone: String,
@@ -128,7 +128,6 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
     }
 }
 
-/// Those of [`TRANSLATIONS`] that are set.
 fn configured_translations(request: &SignedInRequest) -> Vec<&'static str> {
     let mut keys = TRANSLATIONS.to_vec();
     keys.retain(|key| {
@@ -141,7 +140,7 @@ fn configured_translations(request: &SignedInRequest) -> Vec<&'static str> {
     keys
 }
 
-/// The difference to UTC with which a moment is written.
+/// Returns the UTC offset at the end of a timestamp, if the form offers it.
 fn parse_utc_offset(timestamp: &str) -> Option<String> {
     let zone = timestamp.get(timestamp.len().checked_sub(UTC.len())?..)?;
     utc_offsets().into_iter().find(|offset| offset == zone)
@@ -161,7 +160,7 @@ fn utc_offsets() -> Vec<String> {
     offsets.into_iter().map(text).collect()
 }
 
-/// A moment as a field for date and time shows it.
+/// Formats a timestamp for a `datetime-local` input.
 fn format_local_time(timestamp: &str, zone: &str) -> String {
     let Ok(instant) = timestamp.parse::<Timestamp>() else {
         return String::new();
