@@ -1,10 +1,10 @@
-//! Where a node keeps its documents.
+//! The storage interface for documents.
 
 use std::path::PathBuf;
 
 use crate::version::DocumentVersion;
 
-/// Why the disk did not take something, or cannot be read.
+/// Why the document store cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no space left.
@@ -12,7 +12,7 @@ pub enum DiskError {
     // itself
     #[error("the disk is full: free some space, then try again")]
     Full,
-    /// It can be read, but not written.
+    /// The store can be read, but not written.
     // Log reference: documents/read-only | The disk is read-only, or the folder has another owner | Follow the message. Until then, the
     // node uses what it has loaded, and you can make changes on other nodes
     #[error("{0} cannot be written: make it writable for the service, then restart the node")]
@@ -20,12 +20,12 @@ pub enum DiskError {
     /// Another process has it open.
     #[error("{0} is in use by another process: give each node of a host its own node.state_folder")]
     InUse(PathBuf),
-    /// The file is something else.
+    /// The file belongs to another program or cluster.
     #[error("{path} {reason}: move it away, or set node.state_folder to another folder")]
     Foreign {
         /// The file.
         path: PathBuf,
-        /// What it is.
+        /// What is wrong with it.
         reason: String,
     },
     /// A later release has written it.
@@ -40,43 +40,45 @@ pub enum DiskError {
         /// The newest format that this release reads.
         supported: u32,
     },
-    /// Anything else.
+    /// Any other failure.
     #[error("the disk failed: {0}")]
     Failed(String),
 }
 
 impl DiskError {
-    /// Whether the next attempt may succeed without a restart.
+    /// Returns whether a retry may succeed without a restart.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Full)
     }
 }
 
-/// What a disk had.
+/// The result of loading a store.
 #[derive(Debug, Default)]
 pub struct DiskContents {
     /// The versions.
     pub versions: Vec<DocumentVersion>,
     /// How many records were unreadable. They are still on the disk.
     pub unreadable: usize,
-    /// Where the whole store went, because it was damaged.
+    /// Where the old store was moved to, if it was corrupt.
     pub quarantined: Option<PathBuf>,
-    /// Why nothing can be written.
+    /// Why the store cannot be written, if so.
     pub read_only: Option<DiskError>,
 }
 
-/// Keeps versions. What [`Disk::commit`] has taken, a later [`Disk::load`] gives back, whatever happened between.
+/// Durable storage for versions. [`Disk::load`] returns everything that [`Disk::commit`] has
+/// acknowledged, even after a crash.
 pub trait Disk: Send {
-    /// Opens the disk, or opens it anew, and reads everything.
+    /// Opens or reopens the store, and reads all versions.
     ///
     /// # Errors
-    /// [`DiskError`].
+    /// See [`DiskError`].
     fn load(&mut self) -> Result<DiskContents, DiskError>;
 
-    /// Adds and removes versions, all or none, and returns when the disk has them.
+    /// Adds and removes versions atomically and durably.
     ///
     /// # Errors
-    /// [`DiskError`]. Unless it is [passing](DiskError::is_transient), it is not known whether the disk has them.
+    /// Unless the error is [transient](DiskError::is_transient), the commit may or may not have
+    /// succeeded.
     fn commit(
         &mut self,
         add: &[DocumentVersion],

@@ -1,12 +1,13 @@
-//! Small documents that every node of a cluster keeps: service definitions, settings, and what else must outlast a restart
-//! of all nodes.
+//! Versioned storage for the small documents that every node keeps: service definitions, settings,
+//! and other data that must survive a restart of the whole cluster.
 //!
-//! - [`DocumentVersion`]: one immutable version of a document, with its author; [`VersionStamp`] orders versions
-//! - [`VersionSet`]: all that a node knows. Versions are joined in any order, with the same result
-//! - [`Disk`]: where a node keeps them; [`SqliteDisk`] is the real one
-//! - [`DocumentStore`]: versions on a disk. Nothing is in memory that is not on the disk
+//! - A [`DocumentVersion`] is one immutable version of a document, ordered by its [`VersionStamp`].
+//! - A [`VersionSet`] holds all versions on a node. They can be joined in any order with the same
+//!   result.
+//! - [`Disk`] is the storage interface, implemented by [`SqliteDisk`].
+//! - A [`DocumentStore`] writes versions to disk before it makes them visible in memory.
 //!
-//! There is no network, clock or random source here: `node/src/documents` brings them.
+//! This crate has no network, clock or random source. Replication is in `castor-cluster`.
 
 mod disk;
 mod sqlite;

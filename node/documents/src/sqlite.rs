@@ -1,9 +1,11 @@
-//! The store on a real disk: one SQLite file.
+//! Stores documents in one SQLite file.
 //!
-//! SQLite is the one embedded store whose format is promised to stay readable, and a store that a later release could not
-//! open would be lost on all nodes at once. Promises: a commit is on the disk when it returns, also after a power cut; a
-//! file of another program, another cluster or a later release is left as it is; a damaged store is set aside, never
-//! deleted; a store that can only be read is read.
+//! SQLite is used because its file format is guaranteed to stay readable. A store that a later
+//! release could not open would be lost on all nodes at once.
+//!
+//! Commits survive a power failure. A file from another program, another cluster or a later release
+//! is never modified. A corrupt store is moved aside rather than deleted, and a read-only store is
+//! still loaded.
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -14,29 +16,30 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 use crate::disk::{Disk, DiskContents, DiskError};
 use crate::version::DocumentVersion;
 
-/// The format that this release writes. A later one reads it, or changes it to its own.
+/// The format that this release writes. Later releases must read or migrate it.
 pub const FORMAT_VERSION: u32 = 1;
-/// Marks the file as ours: "CsDo".
+/// SQLite's `application_id`: "CsDo".
 const APPLICATION_ID: u32 = 0x4373_446f;
-/// The files of SQLite, by what follows the name.
+/// The database and its write-ahead log.
 const FILE_SUFFIXES: [&str; 2] = ["", "-wal"];
 
-/// The file `documents` in a folder.
+/// The SQLite database `documents` in a folder.
 #[derive(Debug)]
 pub struct SqliteDisk {
     path: PathBuf,
     cluster: String,
-    /// Names what is set aside.
+    /// Used in the name of a quarantined store.
     now_ms: u64,
     /// Limits the size of the file, for tests of a full disk.
     max_pages: Option<u32>,
     connection: Option<Connection>,
-    /// Keeps other processes out. SQLite's own lock ends when anything in this process closes the file.
+    /// Locks out other processes. SQLite's own lock is released when any code in this process
+    /// closes the file.
     lock: Option<File>,
 }
 
 impl SqliteDisk {
-    /// The documents of this cluster in a folder, which is made if it is missing.
+    /// Creates a handle for a cluster's store in `folder`. The folder is created on first load.
     pub fn new(folder: &Path, cluster: &str, now_ms: u64) -> Self {
         Self {
             path: folder.join("documents"),
@@ -48,7 +51,7 @@ impl SqliteDisk {
         }
     }
 
-    /// Limits the file to so many pages of 4 KiB.
+    /// Limits the file to a number of 4 KiB pages.
     #[must_use]
     pub fn with_max_pages(mut self, pages: u32) -> Self {
         self.max_pages = Some(pages);
@@ -67,8 +70,8 @@ impl SqliteDisk {
         }
         let created = self.path.parent().map_or(Ok(()), std::fs::create_dir_all);
         created.map_err(|error| self.map_io_error(&error))?;
-        // Private, because documents may have secrets. SQLite takes an empty file for a new store, and gives its log the
-        // same mode.
+        // Create the file with mode 0600, because documents may be secret. SQLite treats an empty
+        // file as a new database, and gives its log the same mode.
         let mut options = File::options();
         options.append(true).create(true).mode(0o600);
         let open = |suffix| {
@@ -118,7 +121,7 @@ impl SqliteDisk {
         }
     }
 
-    /// Opens the file; `Ok(None)` when it is damaged.
+    /// Opens the file and checks its owner and format. Returns `Ok(None)` if it is corrupt.
     fn open(&self, path: &Path) -> Result<Option<Connection>, DiskError> {
         let connection = match self.try_open(path) {
             Ok(connection) => connection,
@@ -161,7 +164,7 @@ impl SqliteDisk {
             | OpenFlags::SQLITE_OPEN_CREATE
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags(path, flags)?;
-        // Before the first read: so it needs no shared memory.
+        // Set this before the first read, so that WAL mode needs no shared memory.
         connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
         let read_pragma =
             |pragma: &str| connection.pragma_query_value(None, pragma, |row| row.get(0));
@@ -170,7 +173,7 @@ impl SqliteDisk {
         let tables: u32 =
             connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get(0))?;
         if tables > 0 && (app_id != APPLICATION_ID || format > FORMAT_VERSION) {
-            // The caller refuses it, and it stays as it is.
+            // Leave the file untouched. The caller rejects it.
             return Ok(connection);
         }
         let journal: String =
@@ -209,7 +212,7 @@ impl SqliteDisk {
         Ok(connection)
     }
 
-    /// Moves a damaged store away, the file and its log together.
+    /// Moves a corrupt database and its log aside.
     fn quarantine(&self) -> Result<PathBuf, DiskError> {
         let mut timestamp = self.now_ms;
         while self
@@ -230,13 +233,13 @@ impl SqliteDisk {
         Ok(name(""))
     }
 
-    /// Reads a store that cannot be written: a copy of it, because its log has the newest changes.
-    /// If that is impossible, too, the node serves with what the others have.
+    /// Loads an unwritable store from a temporary copy, because the newest changes are in its log.
+    /// If that also fails, the node relies on its peers' documents.
     fn load_read_only(&self, reason: DiskError) -> DiskContents {
         let copy = std::env::temp_dir().join(format!("castor-documents-{}", std::process::id()));
         let read = || -> Result<DiskContents, DiskError> {
             let to_error = |error: std::io::Error| DiskError::Failed(error.to_string());
-            // Left by a process with the same number that was killed.
+            // A killed process with the same pid may have left this folder.
             drop(std::fs::remove_dir_all(&copy));
             let mut builder = std::fs::DirBuilder::new();
             builder.mode(0o700).create(&copy).map_err(to_error)?;

@@ -1,7 +1,8 @@
-//! The order of versions: a hybrid clock.
+//! Orders versions with a hybrid logical clock.
 //!
-//! A stamp follows the clock of the cluster, but is always later than every version of the document that the author could
-//! have seen. So an edit never loses to what it was made from, whatever the clocks say.
+//! A stamp follows the cluster's clock, but is always later than every version of the document that
+//! its author could have seen. An edit therefore never loses to the version that it is based on,
+//! even with clock skew.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,22 +10,22 @@ use std::str::FromStr;
 use castor_proto::ids::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// When a version was made. Sorted by its fields, in this order.
+/// The timestamp of a version. Stamps are compared field by field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct VersionStamp {
-    /// Raised when a backup is restored on purpose: all that was there before loses.
+    /// Incremented by a restore, so that restored versions supersede all earlier ones.
     pub epoch: u32,
     /// Milliseconds since the Unix epoch.
     pub ms: u64,
     /// Distinguishes versions of the same millisecond.
     pub counter: u32,
-    /// The node that made it.
+    /// The node that created the version.
     pub node: NodeName,
 }
 
 impl VersionStamp {
-    /// A stamp for a new version, later than `newest`, the latest one that is known of this document.
+    /// Creates a stamp that is later than `newest`, the document's latest known stamp.
     #[must_use]
     pub fn after(newest: Option<&Self>, epoch: u32, now_ms: u64, node: &NodeName) -> Self {
         let mut stamp = Self {
@@ -83,7 +84,7 @@ impl FromStr for VersionStamp {
             counter: counter.parse().map_err(|_| ParseStampError)?,
             node: NodeName::parse(node).map_err(|_| ParseStampError)?,
         };
-        // One text for each stamp: `+1` and `01` are numbers, too.
+        // Accept only the canonical form. `+1` and `01` also parse as numbers.
         if stamp.to_string() == text {
             Ok(stamp)
         } else {

@@ -1,4 +1,4 @@
-//! Versions of documents on a disk.
+//! Keeps the versions in memory consistent with those on disk.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -7,12 +7,12 @@ use crate::disk::{Disk, DiskContents, DiskError};
 use crate::version::{DocumentId, DocumentVersion};
 use crate::versions::{HistoryLimit, JoinOutcome, VersionSet};
 
-/// Versions that others read while their store writes.
+/// A shared handle for reading the versions of a store.
 #[derive(Clone, Debug)]
 pub struct SharedVersions(Arc<RwLock<VersionSet>>);
 
 impl SharedVersions {
-    /// All versions. Nobody waits here for the disk, only for a moment while memory changes.
+    /// Locks the versions for reading. Writers never hold the lock during disk I/O.
     pub fn read(&self) -> RwLockReadGuard<'_, VersionSet> {
         self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -29,12 +29,12 @@ impl SharedVersions {
     }
 }
 
-/// Versions that are all on the disk.
+/// A set of versions that is backed by a disk.
 pub struct DocumentStore {
     versions: SharedVersions,
     disk: Box<dyn Disk>,
     limits: HistoryLimit,
-    /// Why nothing is written until the next start.
+    /// If set, the store is read-only until the next start.
     write_error: Option<DiskError>,
 }
 
@@ -49,15 +49,15 @@ impl std::fmt::Debug for DocumentStore {
 pub struct WriteResult {
     /// The new versions.
     pub new: Vec<DocumentVersion>,
-    /// The documents that have another version in force.
+    /// The documents whose latest version changed.
     pub changed: BTreeSet<DocumentId>,
 }
 
 impl DocumentStore {
-    /// Reads the disk.
+    /// Loads all versions from disk.
     ///
     /// # Errors
-    /// [`DiskError`].
+    /// See [`DiskError`].
     pub fn open(
         mut disk: Box<dyn Disk>,
         limits: HistoryLimit,
@@ -77,20 +77,20 @@ impl DocumentStore {
         Ok((store, loaded))
     }
 
-    /// Everything that is stored.
+    /// Returns the stored versions.
     pub fn versions(&self) -> &SharedVersions {
         &self.versions
     }
 
-    /// Why nothing can be written.
+    /// Returns why the store is read-only, if it is.
     pub fn write_error(&self) -> Option<&DiskError> {
         self.write_error.as_ref()
     }
 
-    /// Stores versions, all or none. When it returns, the disk has them.
+    /// Stores versions atomically and durably.
     ///
     /// # Errors
-    /// [`DiskError`]: nothing has changed.
+    /// See [`DiskError`]. Nothing changes on error.
     pub fn write(&mut self, versions: Vec<DocumentVersion>) -> Result<WriteResult, DiskError> {
         if let Some(error) = &self.write_error {
             return Err(error.clone());
@@ -107,7 +107,7 @@ impl DocumentStore {
                 let stored = self.versions.read();
                 let is_stored =
                     |version: &DocumentVersion| stored.history(version.id()).contains(version);
-                // The disk may have got the write after all.
+                // The write may have reached the disk despite the error.
                 if self.write_error.is_some() || !written.new.iter().all(is_stored) {
                     return Err(error);
                 }
@@ -117,12 +117,12 @@ impl DocumentStore {
         Ok(written)
     }
 
-    /// Takes versions into memory when the disk takes none: they are gone at the next start.
+    /// Adds versions without persisting them, for a store that is read-only.
     pub fn keep_in_memory(&mut self, versions: &[DocumentVersion]) {
         self.versions.join(versions);
     }
 
-    /// What these versions would change, and which ones have to make room.
+    /// Returns the effect of writing `versions`, and the old versions to prune.
     fn plan(&self, versions: Vec<DocumentVersion>) -> (WriteResult, Vec<DocumentVersion>) {
         let stored = self.versions.read();
         let mut draft = VersionSet::new(self.limits);
@@ -143,7 +143,7 @@ impl DocumentStore {
                 removed.extend(pruned);
             }
         }
-        // What came and went within this batch was never on the disk.
+        // A version that is added and pruned in the same batch never reaches the disk.
         let is_kept = |version: &DocumentVersion| !removed.contains(version);
         let new = std::mem::take(&mut written.new);
         written.new = new.into_iter().filter(is_kept).collect();
@@ -152,8 +152,9 @@ impl DocumentStore {
         (written, removed)
     }
 
-    /// After a failed flush the kernel may take lost pages for written ones. So only a disk that gives back what is
-    /// in memory is written again. A damaged store is set aside, and its successor gets everything from memory.
+    /// Reloads the disk after a failed write. The kernel may mark lost pages as clean after a
+    /// failed flush, so writes resume only if the disk still has everything in memory. A corrupt
+    /// store is quarantined and rebuilt from memory.
     fn recover(&mut self, error: &DiskError) {
         let mut reloaded = VersionSet::new(self.limits);
         let loaded = self.disk.load();
@@ -200,7 +201,7 @@ mod tests {
     use super::*;
     use crate::versions::tests::version;
 
-    /// A disk in memory that fails when it is told to.
+    /// An in-memory disk with injectable faults.
     #[derive(Clone, Default)]
     struct FaultyDisk(Arc<Mutex<(Vec<DocumentVersion>, Vec<Fault>)>>);
 
@@ -209,9 +210,9 @@ mod tests {
         Full,
         /// The write fails and is lost.
         Lost,
-        /// The write fails, but is there.
+        /// The write fails, but is persisted.
         Persisted,
-        /// The write fails, and the disk has lost something older.
+        /// The write fails, and an older version is lost too.
         DataLoss,
     }
 
@@ -298,7 +299,7 @@ mod tests {
         );
     }
 
-    /// A disk that is found damaged by its second write.
+    /// A disk that becomes corrupt at its second write.
     #[derive(Clone, Default)]
     struct CorruptingDisk(Arc<Mutex<(Vec<DocumentVersion>, u32)>>);
 

@@ -1,6 +1,7 @@
-//! One version of a document, as it stands on disks and travels between nodes: a JSON object.
+//! One version of a document, which is stored and replicated as a JSON object.
 //!
-//! A later release may add fields. So nodes keep and pass on the text as it was made, and never write it anew.
+//! A later release may add fields, so nodes keep and forward the original text and never
+//! reserialize it.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::stamp::VersionStamp;
 
-/// Longest text of a version, in bytes: its content, escaped, and the rest.
+/// The maximum size of a serialized version, including its escaped content.
 pub const MAX_VERSION_BYTES: usize = 1 << 20;
-/// Longest kind and key, in bytes.
+/// Applies to both the kind and the key.
 const MAX_NAME_BYTES: usize = 200;
-/// From this length on, in bytes, a content is only in the text of its version, until somebody borrows it.
+/// Content of this size or more is unescaped only on demand, to avoid holding it in memory twice.
 const LAZY_CONTENT_BYTES: usize = 128 << 10;
 
 /// The name of a document: its kind, and a key within this kind.
@@ -28,7 +29,7 @@ pub struct DocumentId {
 }
 
 impl DocumentId {
-    /// The document of this kind with this key.
+    /// Creates an id.
     pub fn new(kind: impl Into<String>, key: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
@@ -50,16 +51,16 @@ impl fmt::Display for DocumentId {
     }
 }
 
-/// The text is not a version of a document.
+/// Why a version cannot be created or parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidVersionError {
-    /// It is too long.
+    /// The serialized version is too large.
     #[error("a document is limited to {MAX_VERSION_BYTES} bytes")]
     TooLong,
     /// The name is empty, too long, or has control characters.
     #[error("a document name must have 1 to {MAX_NAME_BYTES} bytes and no control characters")]
     Name,
-    /// It is not such an object.
+    /// The text is not a JSON object with the expected fields.
     #[error("invalid document version: {0}")]
     Syntax(String),
 }
@@ -101,17 +102,17 @@ pub struct DocumentVersion(Arc<VersionInner>);
 struct VersionInner {
     text: String,
     digest: [u8; 16],
-    /// Without a long content.
+    /// Excludes lazy content.
     fields: VersionFields,
-    /// The place for a content that is [`LAZY_CONTENT_BYTES`].
+    /// The cache for content of at least [`LAZY_CONTENT_BYTES`].
     lazy_content: Option<OnceLock<String>>,
 }
 
 impl DocumentVersion {
-    /// Makes a version. Without a content it deletes the document.
+    /// Creates a version. Without content, it deletes the document.
     ///
     /// # Errors
-    /// [`InvalidVersionError`].
+    /// See [`InvalidVersionError`].
     pub fn new(
         id: DocumentId,
         stamp: VersionStamp,
@@ -142,10 +143,10 @@ impl DocumentVersion {
         fields.to_version()
     }
 
-    /// Reads what [`Self::text`] gave.
+    /// Parses the output of [`Self::text`].
     ///
     /// # Errors
-    /// [`InvalidVersionError`].
+    /// See [`InvalidVersionError`].
     pub fn parse(text: &str) -> Result<Self, InvalidVersionError> {
         if text.len() > MAX_VERSION_BYTES {
             return Err(InvalidVersionError::TooLong);
@@ -167,43 +168,43 @@ impl DocumentVersion {
         })))
     }
 
-    /// The version as text.
+    /// Returns the serialized version.
     pub fn text(&self) -> &str {
         &self.0.text
     }
 
-    /// Identifies the text.
+    /// Returns the hash of the serialized version.
     pub fn digest(&self) -> [u8; 16] {
         self.0.digest
     }
 
-    /// The document.
+    /// Returns the document's id.
     pub fn id(&self) -> &DocumentId {
         &self.0.fields.id
     }
 
-    /// When it was made.
+    /// Returns when the version was created.
     pub fn stamp(&self) -> &VersionStamp {
         &self.0.fields.stamp
     }
 
-    /// The version that its author had before him.
+    /// Returns the stamp of the version that the author edited.
     pub fn based_on(&self) -> Option<&VersionStamp> {
         self.0.fields.based_on.as_ref()
     }
 
-    /// Who made it.
+    /// Returns who created the version.
     pub fn author(&self) -> &str {
         &self.0.fields.by
     }
 
-    /// Credentials that were issued under this document until this time are revoked. Only the versions of a service that
-    /// has been disabled or deleted have it.
+    /// Returns the time up to which credentials issued under this document are revoked. Set only
+    /// for a service that has been disabled or deleted.
     pub fn revokes_until(&self) -> Option<TicketTime> {
         self.0.fields.revokes_until
     }
 
-    /// What the document says; `None` if this version deletes it.
+    /// Returns the content, or `None` for a deletion.
     pub fn content(&self) -> Option<&str> {
         match &self.0.lazy_content {
             Some(lazy) => Some(lazy.get_or_init(|| self.parse_content())),
@@ -211,7 +212,7 @@ impl DocumentVersion {
         }
     }
 
-    /// The same for somebody who reads it once: a long content does not stay in memory a second time.
+    /// Like `content`, but does not cache large content.
     pub fn content_uncached(&self) -> Option<Cow<'_, str>> {
         match &self.0.lazy_content {
             Some(lazy) if lazy.get().is_none() => Some(self.parse_content().into()),
@@ -219,7 +220,7 @@ impl DocumentVersion {
         }
     }
 
-    /// Whether this version deletes the document.
+    /// Returns whether this version deletes the document.
     pub fn is_deletion(&self) -> bool {
         self.0.lazy_content.is_none() && self.0.fields.content.is_none()
     }
@@ -230,8 +231,8 @@ impl DocumentVersion {
         fields.and_then(|fields| fields.content).unwrap_or_default()
     }
 
-    /// The place among the versions of a document. Two versions have the same stamp only when a machine was cloned; then
-    /// their contents decide, the same way on every node.
+    /// Orders the versions of a document. Stamps are equal only if a machine was cloned, and the
+    /// digest then breaks the tie identically on every node.
     pub(crate) fn sort_key(&self) -> (&VersionStamp, [u8; 16]) {
         (self.stamp(), self.0.digest)
     }
@@ -245,7 +246,7 @@ impl PartialEq for DocumentVersion {
 
 impl Eq for DocumentVersion {}
 
-/// Without the content: it may be a secret.
+/// Omits the content, which may be secret.
 impl fmt::Debug for DocumentVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DocumentVersion({}, {})", self.id(), self.stamp())

@@ -1,47 +1,46 @@
-//! All versions of all documents that a node knows.
+//! The versions of all documents on a node.
 //!
-//! The latest version of a document is in force; the others are its history. Promises: two nodes that have met
-//! the same versions keep the same ones, in whatever order they met them; a deletion is never forgotten; an edit that another one has
-//! overtaken, made without knowledge of each other, stays in the history and is found by [`VersionSet::conflict`].
+//! The latest version of a document is current, and the others are its history. Nodes that have
+//! joined the same versions, in any order, keep the same ones. Deletions are kept forever. Of two
+//! concurrent edits, the loser stays in the history and is reported by [`VersionSet::conflict`].
 
 use std::collections::BTreeMap;
 
 use crate::stamp::VersionStamp;
 use crate::version::{DocumentId, DocumentVersion};
 
-/// How many versions of a document are kept, by its kind.
+/// Returns how many versions to keep for a kind of document.
 pub type HistoryLimit = fn(kind: &str) -> usize;
 
-/// What became of a version that was joined.
+/// The result of joining a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinOutcome {
-    /// It is there already, or there are so many later ones that it is not kept.
+    /// The version is already present, or is too old for the history.
     Ignored,
-    /// It is new. With the version that had to make room for it.
+    /// The version was added.
     New {
-        /// Whether it is now the one in force.
+        /// Whether it is now the document's latest version.
         is_latest: bool,
-        /// The version that is no longer kept.
+        /// The version that was pruned to make room.
         pruned: Option<DocumentVersion>,
     },
 }
 
-/// Documents of which two nodes have different versions, with the digests of the other node.
+/// The documents in which two nodes differ, with the other node's digests.
 pub type DocumentDigests = Vec<(DocumentId, u128)>;
 
-/// The versions of all documents, sorted, the latest last.
+/// The versions of all documents, each history sorted from oldest to latest.
 #[derive(Clone, Debug)]
 pub struct VersionSet {
     documents: BTreeMap<DocumentId, Vec<DocumentVersion>>,
     history_limit: HistoryLimit,
     digest: u128,
-    /// The same for each kind of document.
     kind_digests: BTreeMap<String, u128>,
     epoch: u32,
 }
 
 impl VersionSet {
-    /// No version of any document.
+    /// Creates an empty set.
     pub fn new(history_limit: HistoryLimit) -> Self {
         Self {
             documents: BTreeMap::new(),
@@ -52,7 +51,7 @@ impl VersionSet {
         }
     }
 
-    /// What joining this version would do.
+    /// Returns the result that joining `version` would have.
     pub fn preview_join(&self, version: &DocumentVersion) -> JoinOutcome {
         let history = self.history(version.id());
         let Err(position) =
@@ -93,23 +92,23 @@ impl VersionSet {
         joined
     }
 
-    /// The version in force, also if it is a deletion.
+    /// Returns a document's latest version, which may be a deletion.
     pub fn latest(&self, id: &DocumentId) -> Option<&DocumentVersion> {
         self.history(id).last()
     }
 
-    /// All versions of a document, the latest last.
+    /// Returns a document's versions from oldest to latest.
     pub fn history(&self, id: &DocumentId) -> &[DocumentVersion] {
         self.documents.get(id).map_or(&[], Vec::as_slice)
     }
 
-    /// The documents of a kind that are not deleted, by key.
+    /// Returns the latest version of each existing document of a kind, sorted by key.
     pub fn by_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a DocumentVersion> {
         let latest = self.by_kind_with_deleted(kind);
         latest.filter(|version| !version.is_deletion())
     }
 
-    /// The same with those that are deleted.
+    /// Like `by_kind`, but includes deletions.
     pub fn by_kind_with_deleted<'a>(
         &'a self,
         kind: &'a str,
@@ -120,8 +119,8 @@ impl VersionSet {
             .filter_map(|(_, versions)| versions.last())
     }
 
-    /// The edit that the version in force has overtaken although its author did not know it: both were made from the same
-    /// version. Later edits of the winner settle the matter.
+    /// Returns a concurrent edit that lost to the latest version. The next edit resolves the
+    /// conflict.
     pub fn conflict(&self, id: &DocumentId) -> Option<&DocumentVersion> {
         let (latest, earlier) = self.history(id).split_last()?;
         let mut candidates = earlier.iter().rev();
@@ -131,7 +130,7 @@ impl VersionSet {
         })
     }
 
-    /// The stamp of a new version of this document.
+    /// Returns the stamp for a new version of a document.
     pub fn next_stamp(
         &self,
         id: &DocumentId,
@@ -142,30 +141,30 @@ impl VersionSet {
         VersionStamp::after(newest, self.epoch(), now_ms, node)
     }
 
-    /// The highest epoch of all versions.
+    /// Returns the highest epoch of any version.
     pub fn epoch(&self) -> u32 {
         self.epoch
     }
 
-    /// The same for two nodes with the same versions.
+    /// Returns a digest that is equal on nodes with the same versions.
     pub fn digest(&self) -> u128 {
         self.digest
     }
 
-    /// The digest of each document.
+    /// Returns the digest of each document's history.
     pub fn summary(&self) -> impl Iterator<Item = (&DocumentId, u128)> {
         let documents = self.documents.iter();
         documents.map(|(id, versions)| (id, history_digest(versions)))
     }
 
-    /// The digest of all documents of the other kinds.
+    /// Returns the digest of all documents except those of `kinds`.
     pub fn digest_without(&self, kinds: &[&str]) -> u128 {
         let others = self.kind_digests.iter();
         let others = others.filter(|(kind, _)| !kinds.contains(&kind.as_str()));
         others.fold(0, |combined, (_, digest)| combined ^ digest)
     }
 
-    /// The documents of which another node, with this summary, has other versions.
+    /// Returns the documents in a peer's summary whose digests differ from the local ones.
     pub fn differing<'a>(
         &self,
         summary: impl Iterator<Item = (&'a DocumentId, u128)>,
@@ -180,17 +179,17 @@ impl VersionSet {
         summary.filter(differs).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Every version.
+    /// Iterates over all versions of all documents.
     pub fn iter(&self) -> impl Iterator<Item = &DocumentVersion> {
         self.documents.values().flatten()
     }
 
-    /// The number of documents, deleted ones included.
+    /// Returns the number of documents, including deleted ones.
     pub fn len(&self) -> usize {
         self.documents.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no documents.
     pub fn is_empty(&self) -> bool {
         self.documents.is_empty()
     }
@@ -302,7 +301,7 @@ pub(crate) mod tests {
         versions.join(loser.clone());
         assert_eq!(versions.latest(&id), Some(&winner));
         assert_eq!(versions.conflict(&id), Some(&loser));
-        // The clock of this node is behind, and its edit counts all the same.
+        // This node's clock is behind, but its edit still wins.
         let resolution = edit(&versions, 1, 5, "both");
         versions.join(resolution.clone());
         assert_eq!(versions.latest(&id), Some(&resolution));
