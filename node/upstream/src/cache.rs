@@ -1,4 +1,5 @@
-//! Keeps what a provider publishes, also while the provider is silent. One request at a time fetches it, and none often.
+//! Caches an IdP's metadata or keys, and keeps serving them during an outage. Fetches are
+//! serialized and rate-limited.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,21 +11,20 @@ use tokio::time::Instant;
 use crate::exchange::{UpstreamError, UpstreamErrorKind};
 use crate::lock;
 
-/// How long it is used before it is fetched again.
 const TTL: Duration = Duration::from_secs(3600);
-/// The pause after a failure, and between two fetches for unknown keys.
+/// The minimum time after a failure, and between two fetches for unknown keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a failure while there is nothing to use.
+/// The minimum time after a failure while the cache is empty.
 const EMPTY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What the caller needs.
+/// How recent the cached value has to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
-    /// Anything.
+    /// Any cached value is acceptable.
     Any,
-    /// Something that is not due.
+    /// The value must not be due for a refresh.
     Current,
-    /// Something newer, because a key is unknown.
+    /// The value is fetched again, because a key is unknown.
     Newer,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct FetchCache<T> {
 #[derive(Debug)]
 struct FetchState<T> {
     value: Option<(Arc<T>, Timestamp)>,
-    /// When the last fetch began, and why it failed.
+    /// The time of the last fetch, and its error.
     last_attempt: Option<(Instant, Option<UpstreamError>)>,
-    /// When the last one for an unknown key began.
+    /// When the last fetch for an unknown key began.
     last_forced: Option<Instant>,
 }
 
@@ -74,12 +74,11 @@ impl<T> FetchState<T> {
 }
 
 impl<T> FetchCache<T> {
-    /// What is there, and when it came.
+    /// Returns the cached value and the time at which it was fetched.
     pub(crate) fn cached(&self) -> Option<(Arc<T>, Timestamp)> {
         lock(&self.state).value.clone()
     }
 
-    /// Why the last fetch has failed.
     pub(crate) fn last_error(&self) -> Option<String> {
         let is_idle = self.fetch_lock.try_lock().is_ok();
         let failure = lock(&self.state).last_attempt.clone()?.1;
@@ -92,9 +91,10 @@ impl<T> FetchCache<T> {
         self.fetch_lock.try_lock().is_ok() && lock(&self.state).must_fetch(Freshness::Current)
     }
 
-    /// Runs `fetch` if that is needed and allowed. After a failure it returns what was there before.
+    /// Runs `fetch` if it is needed and the rate limit allows it. If it fails, returns the previous
+    /// value.
     ///
-    /// Cancel safe: a fetch that is dropped counts as one that has failed.
+    /// Cancel safe: a dropped fetch is recorded as a failure.
     pub(crate) async fn get(
         &self,
         (freshness, now): (Freshness, Timestamp),
@@ -121,7 +121,6 @@ impl<T> FetchCache<T> {
         value.ok_or_else(|| failure().unwrap_or_else(timeout_error))
     }
 
-    /// Whether a fetch begins now.
     fn try_begin_fetch(&self, freshness: Freshness) -> bool {
         let mut state = lock(&self.state);
         let should_fetch = state.must_fetch(freshness);
@@ -136,7 +135,6 @@ impl<T> FetchCache<T> {
     }
 }
 
-/// The failure of a provider that has not answered in time.
 pub(crate) fn timeout_error() -> UpstreamError {
     UpstreamErrorKind::Unreachable.with_detail("the IdP did not respond in time")
 }

@@ -1,4 +1,5 @@
-//! Another CAS server. The protocol has no state, so that is a part of the service URL, to which the ticket is bound.
+//! Delegation to another CAS server. The protocol has no state parameter, so the state is part of
+//! the service URL, to which the ticket is bound.
 
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
@@ -15,9 +16,8 @@ use crate::http_client::{IdpHttpRequest, UpstreamContext};
 use crate::provider::UpstreamProvider;
 
 const CAS: Namespace = Namespace::new("cas", "http://www.yale.edu/tp/cas");
-/// The attribute that stands for the user name.
+/// The attribute that holds the user name.
 const USER_ATTRIBUTE: &str = "user";
-/// Longest ticket, in bytes.
 const MAX_TICKET_BYTES: usize = 4096;
 
 pub(crate) struct CasUpstream(pub(crate) upstream::CasUpstreamConfig);
@@ -79,7 +79,7 @@ impl CasUpstream {
             aliases: vec![provider.alias(&["ticket", ticket])],
             ..UpstreamClaims::default()
         };
-        // With `renew`, the server validates only the ticket of a new sign-in.
+        // With `renew`, the server accepts only a ticket from a new login.
         let is_new = request.force || claims.values("isFromNewLogin") == ["true"];
         let date = claims.values("authenticationDate").first();
         let date = date.and_then(|date| date.parse::<Timestamp>().ok());
@@ -97,7 +97,8 @@ impl CasUpstream {
             .into()
     }
 
-    /// Nobody signs such a request. Only those who took part in the sign-in know its ticket.
+    /// CAS logout requests are unsigned. They rely on the ticket, which only the parties to the
+    /// login know.
     pub(crate) fn handle_logout_request(
         provider: &UpstreamProvider,
         message: &CallbackMessage<'_>,
@@ -115,7 +116,7 @@ impl CasUpstream {
     }
 }
 
-/// The user name and the attributes in the answer to a validation.
+/// Extracts the user name and the attributes from a validation response.
 fn parse_validation(root: &Element) -> Result<Attributes, UpstreamError> {
     let mut parts = root.elements();
     let child = parts
@@ -123,7 +124,7 @@ fn parse_validation(root: &Element) -> Result<Attributes, UpstreamError> {
         .filter(|_| root.is(CAS, "serviceResponse") && parts.next().is_none());
     let result = child.ok_or_else(|| invalid("the response is not a CAS serviceResponse"))?;
     if !result.is(CAS, "authenticationSuccess") {
-        // Its text repeats the ticket.
+        // Use only the code, because the message contains the ticket.
         let code = result.attribute("code").unwrap_or_default();
         let cause = match code {
             "INVALID_TICKET" => UpstreamErrorKind::StateLost,

@@ -1,4 +1,4 @@
-//! What goes to a provider and what comes back, whatever its protocol.
+//! The protocol-independent requests, responses and errors of a delegated login.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -8,37 +8,37 @@ use http::HeaderMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Most characters of a provider's words that pages and logs repeat.
+/// Limits the text from an IdP that is quoted in pages and logs.
 const MAX_QUOTED_CHARS: usize = 300;
 
-/// A request for a sign-in, which is kept while the person is away.
+/// An authentication request, which is stored while the user is at the IdP.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamRequest {
-    /// Names the attempt, and comes back with the answer.
+    /// Identifies the attempt. The IdP returns it in the response.
     #[serde(skip)]
     pub state: String,
-    /// A random text that never leaves the cluster, but for the exchange of a code.
+    /// A random string that leaves the cluster only in the code exchange.
     pub secret: String,
-    /// The date of the request, in milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     #[serde(rename = "began")]
     pub started_at: u64,
-    /// The person has to prove anew who they are.
+    /// Whether the user has to authenticate again.
     pub force: bool,
-    /// The user wants another account than the one that is logged in there.
+    /// Whether the user wants to switch to another account at the IdP.
     pub other_account: bool,
-    /// One of these ways of signing in is wanted.
+    /// The requested authentication contexts, of which any one is sufficient.
     pub contexts: Vec<String>,
-    /// The member of a federation that the person has chosen.
+    /// The member of a federation that the user has chosen.
     pub entity: Option<String>,
 }
 
-/// Where a browser goes next.
+/// A message that the browser carries to an IdP.
 #[derive(Clone)]
 pub struct BrowserMessage {
-    /// The address.
+    /// The destination.
     pub url: String,
-    /// The fields of the form that it posts there; without any, it is a redirect.
+    /// The fields of the form to post. If empty, the browser is redirected.
     pub form: Vec<(String, String)>,
 }
 
@@ -49,21 +49,22 @@ impl From<String> for BrowserMessage {
     }
 }
 
-/// What has come to the return address of a provider.
+/// A request that has arrived at an IdP's callback URL.
 #[derive(Clone, Copy)]
 pub struct CallbackMessage<'a> {
     /// The parameters of the query and of the form.
     pub fields: &'a [(&'a str, &'a str)],
-    /// The query as it was written, over which a SAML signature goes.
+    /// The raw query, which a SAML signature covers.
     pub query: &'a str,
-    /// Whether it is a form.
+    /// Whether the request is a POST.
     pub is_posted: bool,
-    /// The headers, and the address of the connection; `None` for a Unix socket. Only for a request to `/login/NAME`.
+    /// The headers and the peer address, which is `None` for a Unix socket. Set only for requests
+    /// to `/login/NAME`.
     pub connection: Option<(&'a HeaderMap, Option<IpAddr>)>,
 }
 
 impl<'a> CallbackMessage<'a> {
-    /// The value of a parameter that is there once.
+    /// Returns the value of a parameter that occurs exactly once and is not empty.
     pub fn single(&self, name: &str) -> Option<&'a str> {
         let mut values = self.fields.iter().filter(|(key, _)| *key == name);
         let first = values.next().filter(|_| values.next().is_none());
@@ -72,34 +73,34 @@ impl<'a> CallbackMessage<'a> {
             .filter(|value| !value.is_empty())
     }
 
-    /// Whether one of these parameters is there.
+    /// Returns whether any of these parameters is present.
     pub fn has_any(&self, names: &[&str]) -> bool {
         self.fields.iter().any(|(key, _)| names.contains(key))
     }
 }
 
-/// What a provider has said about a person, for certain.
+/// The verified statements of an IdP about a user.
 #[derive(Clone, Default)]
 pub struct UpstreamClaims {
     /// The claims or attributes.
     pub attributes: Attributes,
     /// The authentication context, or `acr`.
     pub context: Option<String>,
-    /// When the person proved who they are.
+    /// When the user authenticated at the IdP.
     pub authenticated_at: Option<Timestamp>,
-    /// The provider can say that it has verified a mail address, and does not.
+    /// Whether the protocol can mark the email address as verified, but the IdP did not.
     pub is_mail_unverified: bool,
-    /// What is needed to sign the person out there.
+    /// The data for a later logout at the IdP.
     pub session: RemoteSession,
-    /// The names by which the provider can end the session here.
+    /// The aliases by which the IdP's logout requests identify the local session.
     pub aliases: Vec<String>,
-    /// Whom the person can ask there.
+    /// The IdP's contact for users.
     pub support_contact: Option<String>,
-    /// Why an optional call, such as userinfo, brought nothing. The claims that are missing are unknown then.
+    /// The error from an optional call, such as userinfo. If set, missing claims are unknown rather
+    /// than absent.
     pub incomplete: Option<String>,
 }
 
-/// The claims by which IdPs say whether they have verified the mail address.
 pub(crate) const EMAIL_VERIFIED_CLAIMS: [&str; 3] =
     ["email_verified", "xms_edov", "verified_email"];
 /// The SAML attribute in which Entra ID sends groups, and the one that replaces it if there are too many.
@@ -107,7 +108,8 @@ const ENTRA_GROUPS: &str = "http://schemas.microsoft.com/ws/2008/06/identity/cla
 const ENTRA_GROUPS_LINK: &str = "http://schemas.microsoft.com/claims/groups.link";
 
 impl UpstreamClaims {
-    /// Whether the IdP says that it has not verified the mail address. Anybody may have typed it then.
+    /// Returns whether the IdP explicitly marks the email address as unverified. It may then belong
+    /// to another user.
     pub(crate) fn marks_email_unverified(&self) -> bool {
         let mut flags = EMAIL_VERIFIED_CLAIMS
             .iter()
@@ -115,7 +117,7 @@ impl UpstreamClaims {
         flags.any(|flag| flag.eq_ignore_ascii_case("false") || flag == "0")
     }
 
-    /// Whether the IdP has values of a claim, but sent only a reference to them (OIDC Core, 5.6.2).
+    /// Returns whether the IdP sent only a reference to the values of a claim (OIDC Core, 5.6.2).
     pub(crate) fn withholds(&self, name: &str) -> bool {
         let has = |name: &str| !self.values(name).is_empty();
         let is_referenced = match name {
@@ -126,14 +128,14 @@ impl UpstreamClaims {
         is_referenced && !has(name)
     }
 
-    /// The values of an attribute with exactly this name.
+    /// Returns the values of the attribute with exactly this name.
     pub fn values(&self, name: &str) -> &[String] {
         let found = self.attributes.iter().find(|(key, _)| key == name);
         found.map_or(&[], |(_, values)| values)
     }
 }
 
-/// The session of a person at a provider.
+/// A user's session at an external IdP.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteSession {
@@ -148,48 +150,49 @@ pub struct RemoteSession {
     pub(crate) hint: Option<String>,
 }
 
-/// The wish of a provider that sessions end.
+/// A logout request from an IdP.
 #[derive(Clone, Default)]
 pub struct UpstreamLogout {
-    /// Those with one of these aliases.
+    /// Sessions with any of these aliases are to be ended.
     pub aliases: Vec<String>,
-    /// Takes the answer there, if it expects the browser back.
+    /// The logout response, if the IdP expects the browser to return.
     pub response: Option<BrowserMessage>,
 }
 
-/// Why a sign-in has failed, as far as the person can use it.
+/// The cause of a failed login, at the level of detail that is useful to the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpstreamErrorKind {
-    /// The provider does not answer.
+    /// The IdP does not respond.
     Unreachable,
-    /// Its answer does not count, or a setting is wrong.
+    /// The response is invalid, or a setting is wrong.
     Invalid,
-    /// It has signed nobody in.
+    /// The IdP did not authenticate the user.
     Refused,
-    /// The person has cancelled there.
+    /// The user canceled the login at the IdP.
     Cancelled,
-    /// It cannot sign the person in in the way that was asked for. Another attempt need not ask for it.
+    /// The IdP cannot provide the requested authentication context. A retry can omit it.
     ContextUnsupported,
-    /// The answer belongs to no open attempt of this browser, or was used before. Another attempt may succeed.
+    /// The response matches no pending attempt of this browser, or was already used. A retry may
+    /// succeed.
     StateLost,
-    /// The person had to prove anew who they are, and has not.
+    /// Reauthentication was requested but did not take place.
     NotFresh,
-    /// The attribute that names the person has no value, or several.
+    /// The attribute with the user name has no value, or several.
     MissingAttribute,
-    /// The rules for this provider keep the person out.
+    /// The rules for this IdP deny the user.
     NotAllowed,
-    /// No account has the name.
+    /// No local account has the name.
     NoAccount,
-    /// The account may not sign in.
+    /// The account may not log in.
     Disabled,
-    /// The name is that of an account.
+    /// The name belongs to a local account.
     NameTaken,
-    /// A directory does not answer, or too many sign-ins have begun.
+    /// A directory does not respond, or there are too many unfinished logins.
     Unavailable,
 }
 
 impl UpstreamErrorKind {
-    /// The word in metrics, and in the keys of texts.
+    /// Returns the name that metrics and message keys use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unreachable => "silent",
@@ -207,7 +210,8 @@ impl UpstreamErrorKind {
         }
     }
 
-    /// A failure with this cause. `detail` is for operators, and names nobody.
+    /// Creates an error of this kind. `detail` is meant for operators, and must not identify the
+    /// user.
     pub fn with_detail(self, detail: impl Display) -> UpstreamError {
         UpstreamError {
             kind: self,
@@ -219,16 +223,16 @@ impl UpstreamErrorKind {
     }
 }
 
-/// A sign-in that has failed.
+/// A failed login at an external IdP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamError {
-    /// Why.
+    /// The cause.
     pub kind: UpstreamErrorKind,
-    /// What exactly, for operators.
+    /// The details for operators.
     pub detail: String,
-    /// What the page repeats: the words of the provider, or the name of an attribute.
+    /// Text for the error page: the IdP's message, or the name of an attribute.
     pub display_text: Option<String>,
-    /// The name that came, for the page and the audit log.
+    /// The user name that the IdP sent, for the page and the audit log.
     pub user: Option<String>,
     /// The IdP may have refused only because its page was open too long, so one more attempt can succeed.
     pub may_be_timeout: bool,
@@ -249,13 +253,14 @@ impl UpstreamError {
     }
 }
 
-/// Somebody else's words in one short line.
+/// Reduces untrusted text to one short line.
 fn sanitize(text: &str, max_chars: usize) -> String {
     let text = text.trim().chars().take(max_chars);
     text.map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Whether the words of an IdP say that the user has cancelled. The protocols have no code for that.
+/// Guesses from an IdP's message whether the user canceled. The protocols have no error code for
+/// that.
 pub(crate) fn is_cancellation(text: &str) -> bool {
     const KEYWORDS: [&str; 5] = [
         "cancel",
@@ -268,7 +273,6 @@ pub(crate) fn is_cancellation(text: &str) -> bool {
     KEYWORDS.iter().any(|keyword| text.contains(keyword))
 }
 
-/// The failure of an answer that does not count.
 pub(crate) fn invalid(detail: impl Display) -> UpstreamError {
     UpstreamErrorKind::Invalid.with_detail(detail)
 }

@@ -1,4 +1,5 @@
-//! GitHub, which speaks OAuth 2 without OpenID Connect: its API says who has signed in.
+//! Delegation to GitHub, which uses OAuth 2 without OpenID Connect. The user's identity comes from
+//! its API.
 
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
@@ -17,7 +18,6 @@ use crate::oidc::authorization_code;
 use crate::provider::{UpstreamProvider, optional_call, read_secret};
 
 const EMAIL_CLAIM: &str = "email";
-/// Most pages of mail addresses that are read.
 const MAX_EMAIL_PAGES: usize = 5;
 
 pub(crate) struct GitHubUpstream {
@@ -104,7 +104,7 @@ impl GitHubUpstream {
         let mut user: Map<String, Value> = context
             .fetch_json("/user", self.api_request(&url, &bearer))
             .await?;
-        // That of the profile says nothing about who owns it.
+        // The address in the profile is no proof of ownership.
         user.remove(EMAIL_CLAIM);
         let mut claims = UpstreamClaims {
             attributes: flatten_claims(&user),
@@ -130,14 +130,14 @@ impl GitHubUpstream {
         }
     }
 
-    /// The primary mail address, if it is verified.
+    /// Returns the primary email address if it is verified.
     async fn fetch_email(
         &self,
         context: &UpstreamContext<'_>,
         bearer: &str,
     ) -> Result<Option<String>, UpstreamError> {
         for page in 1..=MAX_EMAIL_PAGES {
-            // Not the address in `Link`: the token must not go to another host.
+            // Do not follow the URL in `Link`, because the token must not be sent to another host.
             let query = if page > 1 {
                 format!("?page={page}")
             } else {

@@ -1,7 +1,8 @@
-//! A proxy that has checked a Kerberos ticket or a certificate, and says in headers who it is.
+//! Authentication by a reverse proxy, which verifies a Kerberos ticket or a certificate and passes
+//! the identity in headers.
 //!
-//! *Security*: anybody can send a header, and a proxy passes on what it does not set. So headers count only together with a secret,
-//! which the proxy adds after its check.
+//! *Security*: any client can send a header, and a proxy forwards those that it does not set. The
+//! headers are therefore trusted only together with a secret that the proxy adds after its check.
 
 use castor_config::upstream;
 use http::HeaderMap;
@@ -10,7 +11,6 @@ use crate::exchange::{CallbackMessage, UpstreamClaims, UpstreamError, invalid};
 use crate::provider::{UpstreamProvider, read_secret};
 
 const SECRET_HEADER: &str = "Castor-Proxy-Secret";
-/// Fewest characters of the secret.
 const MIN_SECRET_CHARS: usize = 24;
 
 pub(crate) struct HeaderUpstream {
@@ -19,7 +19,7 @@ pub(crate) struct HeaderUpstream {
     secret: blake3::Hash,
 }
 
-/// The value of a header; an error if it is there several times.
+/// Returns the value of a header, or an error if it is repeated.
 fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, UpstreamError> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();
@@ -30,7 +30,7 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a st
         return Err(invalid(detail));
     }
     let text = first.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
-    // Apache writes the second for a variable that is not set.
+    // Apache sends `(null)` for an unset variable.
     Ok(text.filter(|text| !["", "(null)"].contains(text)))
 }
 

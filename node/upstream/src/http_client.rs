@@ -1,4 +1,4 @@
-//! Asks a provider over HTTP.
+//! HTTP requests to external IdPs.
 
 use std::time::Duration;
 
@@ -14,45 +14,44 @@ use serde_json::{Map, Value};
 
 use crate::exchange::{UpstreamError, UpstreamErrorKind, invalid};
 
-/// Longest answer but metadata, in bytes.
+/// The default limit. Metadata may be larger.
 const MAX_RESPONSE_BYTES: usize = 768 << 10;
-/// How slowly metadata may come while nobody waits for it.
+/// Generous, because no user waits for a background download.
 const BACKGROUND_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
     stall: Duration::from_secs(20),
     step_bytes: 16 << 10,
     total: Duration::from_secs(600),
 };
 
-/// What speaking with a provider needs of the node.
+/// The parts of the node that are needed to communicate with an IdP.
 #[derive(Clone, Copy, Debug)]
 pub struct UpstreamContext<'a> {
     outbound: &'a OutboundClient,
     /// `http.public_url`
     pub(crate) base_url: &'a str,
-    /// The present date.
     pub(crate) now: Timestamp,
     timeouts: Option<DownloadTimeouts>,
 }
 
-/// One request to a provider.
 #[derive(Default)]
 pub(crate) struct IdpHttpRequest<'a> {
     pub(crate) url: &'a str,
-    /// The address in the configuration. Only its host may be in a private network: others are what the provider says.
+    /// The URL from the configuration. Only its host may be in a private network, because other
+    /// URLs are chosen by the IdP.
     pub(crate) configured_url: &'a str,
     /// The fields of a form that is posted.
     pub(crate) form: &'a [(&'a str, &'a str)],
     pub(crate) authorization: Option<&'a str>,
-    /// Media types other than JSON.
+    /// The `Accept` header. The default is JSON.
     pub(crate) accept: Option<&'static str>,
-    /// The answer is signed metadata, which needs no TLS.
+    /// Whether the response is signed metadata, which needs no TLS.
     pub(crate) is_signed: bool,
-    /// Most bytes of an answer that may be long.
+    /// Overrides the default limit on the response size.
     pub(crate) max_bytes: Option<usize>,
 }
 
 impl<'a> UpstreamContext<'a> {
-    /// For a request that somebody waits for. `base` is `http.public_url`.
+    /// Creates a context for an interactive request. `base_url` is `http.public_url`.
     pub fn new(outbound: &'a OutboundClient, base_url: &'a str, now: Timestamp) -> Self {
         Self {
             outbound,
@@ -69,7 +68,7 @@ impl<'a> UpstreamContext<'a> {
         }
     }
 
-    /// Returns any answer but the failure of a server.
+    /// Sends a request. Of the HTTP statuses, only server errors are treated as failures.
     pub(crate) async fn send(
         &self,
         request: IdpHttpRequest<'_>,
@@ -123,7 +122,7 @@ impl<'a> UpstreamContext<'a> {
         }
     }
 
-    /// The body of a successful answer. `what` says in errors what was asked for.
+    /// Returns the body of a successful response. `label` identifies the request in errors.
     pub(crate) async fn fetch_text(
         &self,
         label: &str,
@@ -139,19 +138,19 @@ impl<'a> UpstreamContext<'a> {
         }
     }
 
-    /// The same as JSON.
+    /// Like `fetch_text`, and parses the body as JSON.
     pub(crate) async fn fetch_json<T: serde::de::DeserializeOwned>(
         &self,
         label: &str,
         request: IdpHttpRequest<'_>,
     ) -> Result<T, UpstreamError> {
         let text = self.fetch_text(label, request).await?;
-        // The parser's message could repeat a part of a token.
+        // The parser's error could quote part of a token.
         serde_json::from_str(&text)
             .map_err(|_| invalid(format!("{label}: the response is not the expected JSON")))
     }
 
-    /// Exchanges a code of OAuth 2 for tokens.
+    /// Exchanges an OAuth 2 authorization code for tokens.
     pub(crate) async fn request_tokens(
         &self,
         request: IdpHttpRequest<'_>,

@@ -1,7 +1,7 @@
-//! Says who somebody from a provider is, by the rules of its table.
+//! Maps the claims of an IdP to a user, according to the IdP's settings.
 //!
-//! Promises: a provider names only the accounts that its pattern allows. Somebody without an account never gets the name of an
-//! account, nor one that belongs to another provider.
+//! An IdP can only log users in to the accounts that its pattern allows. A user without a local
+//! account never gets the name of one, nor a name that belongs to another IdP.
 
 use castor_authn::{
     AccountCheck, AccountDetails, ActiveAccount, AuthenticatorChain, AuthnRejection,
@@ -19,24 +19,24 @@ use castor_util::boxed;
 use crate::exchange::{UpstreamClaims, UpstreamError, UpstreamErrorKind};
 use crate::provider::UpstreamProvider;
 
-/// Somebody who may sign in.
+/// A user from an external IdP who may log in.
 #[derive(Debug, Clone)]
 pub struct UpstreamUser {
-    /// The account. Without an account the handler is [`UPSTREAM_HANDLER`].
+    /// For a user without a local account, the handler is [`UPSTREAM_HANDLER`].
     pub account: ActiveAccount,
     /// The attributes that came from the provider.
     pub idp_attributes: Attributes,
-    /// Those that the provider may have, but did not send.
+    /// The attributes that the IdP may have but did not send.
     pub unknown: Vec<(String, UnknownCause)>,
-    /// The id of the second factor for which the sign-in counts.
+    /// The id of the second factor that the login at the IdP satisfies.
     pub factor: Option<String>,
 }
 
 impl UpstreamProvider {
-    /// Who this is.
+    /// Maps verified claims to a user.
     ///
     /// # Errors
-    /// Nobody is signed in.
+    /// Fails if the rules deny the user, or if the account is unusable or cannot be checked.
     #[boxed]
     pub async fn identify(
         &self,
@@ -77,7 +77,7 @@ impl UpstreamProvider {
         })
     }
 
-    /// The name that the claims give, if they pass the rules.
+    /// Applies the IdP's rules to the claims and returns the user name.
     fn extract_user_name(&self, claims: &UpstreamClaims) -> Result<String, UpstreamError> {
         let settings = &self.settings;
         let user = &settings.user;
@@ -104,7 +104,7 @@ impl UpstreamProvider {
                 .with_detail(detail)
                 .with_user(value))
         };
-        // Others would trim it, or show it as the name of somebody else.
+        // Other systems would trim such a name, or display it like another user's.
         let is_unusual_space = |c: char| c.is_whitespace() && c != ' ';
         if UserName::from_source(value).is_err()
             || has_padding(value)
@@ -161,7 +161,8 @@ impl UpstreamProvider {
         }
     }
 
-    /// Whether `domains` may be about Google's claim `hd`, because the user name has no domain.
+    /// Returns whether `domains` may refer to Google's claim `hd`, because the user name has no
+    /// domain.
     pub(crate) fn has_hosted_domains(&self) -> bool {
         let settings = &self.settings;
         settings.user == "sub"
@@ -174,7 +175,7 @@ impl UpstreamProvider {
         allowed.any(|allowed| allowed.eq_ignore_ascii_case(domain))
     }
 
-    /// Somebody without an account, if the name is free for this provider.
+    /// Builds the account of a user without a local one, if this IdP may use the name.
     async fn external_account(
         &self,
         name: &str,
@@ -191,7 +192,8 @@ impl UpstreamProvider {
                 UpstreamErrorKind::NotAllowed.with_detail("the user name belongs to another IdP")
             );
         }
-        // Operators' commands take a name for the same without one of the own domains, and federations get it with one.
+        // Also check the name without a local domain: operator commands strip such domains, and
+        // federations see local users with one.
         let normalized = config.authn.parse_typed_name(name);
         let mut spellings = vec![name, normalized.as_str()];
         let is_local = |scope: &str| {
@@ -235,7 +237,7 @@ impl UpstreamProvider {
         })
     }
 
-    /// The attributes that come in, under their names here.
+    /// Returns the imported attributes under their local names.
     fn map_attributes(&self, claims: &UpstreamClaims) -> Attributes {
         let mut mapped = Attributes::new();
         let is_unverified = |name: &str| is_mail_claim(name) && claims.marks_email_unverified();
@@ -256,7 +258,7 @@ impl UpstreamProvider {
         mapped
     }
 
-    /// The safest factor for which the sign-in counts.
+    /// Returns the strongest factor that the login satisfies.
     fn map_factor(&self, claims: &UpstreamClaims) -> Option<String> {
         let asserted = match &self.settings.factors_in {
             Some(name) => claims.values(name),
@@ -268,7 +270,7 @@ impl UpstreamProvider {
         ids.min_by_key(|id| Factor::parse(id)).cloned()
     }
 
-    /// What the provider can be asked for, so that the sign-in counts for one of these factors.
+    /// Returns the authentication contexts that would satisfy one of the `required` factors.
     pub fn contexts_for(&self, required: &[Factor]) -> Vec<String> {
         let is_required = |id: &String| required.iter().any(|factor| factor.id() == id);
         let table = self.settings.factors.iter();
@@ -297,7 +299,7 @@ async fn local_account(
     }
 }
 
-/// What stands behind the one `@` of a value.
+/// Returns the part after the `@`, if the value has exactly one.
 pub(crate) fn scope(value: &str) -> Option<&str> {
     let (name, scope) = value.split_once('@')?;
     (!name.is_empty() && !scope.contains('@')).then_some(scope)

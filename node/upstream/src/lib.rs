@@ -1,18 +1,19 @@
-//! Other providers at which people sign in: *upstreams*.
+//! Clients for external identity providers (*upstreams*).
 //!
-//! This crate speaks with a provider, and says who somebody from there is. It knows no browser and no session: `castor-sso` keeps
-//! the [`UpstreamRequest`] while the person is away, and sees to it that an answer counts once.
+//! This crate implements the protocols and maps an IdP's response to a user. It has no notion of
+//! browsers or sessions: `castor-sso` stores the [`UpstreamRequest`] during the login, and ensures
+//! that each response is accepted once.
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | `provider` | one provider, whatever its protocol, and its addresses |
+//! | `provider` | the protocol-independent interface of an IdP, and its URLs |
 //! | `oidc`, `github`, `saml`, `cas`, `header` | the protocols |
-//! | `exchange` | what goes to a provider and comes back, and why that fails |
-//! | `identity` | the rules for who somebody is |
-//! | `calls`, `fetched` | asks a provider, and keeps what it publishes |
-//! | `rest` | a REST service that checks passwords |
+//! | `exchange` | requests, responses and errors |
+//! | `identity` | mapping claims to a user |
+//! | `http_client`, `cache` | HTTP requests, and cached metadata and keys |
+//! | `rest` | a REST service that verifies passwords |
 //! | `hook` | the protocol of the login hook |
-//! | `starts` | limits the sign-ins that begin and never end |
+//! | `limiter` | the limit on unfinished logins |
 
 mod cache;
 mod cas;
@@ -50,12 +51,12 @@ pub use identity::UpstreamUser;
 pub use limiter::UpstreamLoginLimiter;
 pub use provider::{LOGOUT_PARAMETER, NAME_PARAMETER, UpstreamProvider};
 
-/// How often a node looks whether something has to be fetched.
+/// How often a node checks whether metadata is due for a refresh.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Most results of trials that wait for their command.
+/// Limits the results of test logins that have not been collected.
 const MAX_TRIAL_RESULTS: usize = 16;
 
-/// The providers in force; cheap to clone.
+/// The configured external IdPs. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Upstreams(Arc<UpstreamsInner>);
 
@@ -69,10 +70,10 @@ struct UpstreamsInner {
     certificate_expiry: IntGaugeVec,
 }
 
-/// Reads the files of all providers. Blocking.
+/// Loads all providers from their settings and files. Blocks on I/O.
 ///
 /// # Errors
-/// The first file that cannot be used, with its key and the remedy.
+/// Returns a message with the setting of the first unusable file, and the remedy.
 pub fn load_providers(authn: &AuthnConfig) -> Result<Vec<Arc<UpstreamProvider>>, String> {
     let configured = authn.upstream.0.iter();
     configured
@@ -80,17 +81,17 @@ pub fn load_providers(authn: &AuthnConfig) -> Result<Vec<Arc<UpstreamProvider>>,
         .collect()
 }
 
-/// The files that the providers need.
+/// Returns the files that the providers need.
 pub fn files(authn: &AuthnConfig) -> Vec<PathBuf> {
     let configured = authn.upstream.0.iter();
     configured.flat_map(|settings| settings.files()).collect()
 }
 
 impl Upstreams {
-    /// Puts providers in force, and registers their metrics.
+    /// Creates the set of providers and registers its metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn new(
         providers: Vec<Arc<UpstreamProvider>>,
         registry: &Registry,
@@ -121,12 +122,12 @@ impl Upstreams {
         })))
     }
 
-    /// All providers, in the order of the configuration.
+    /// Returns all providers in the configured order.
     pub fn all(&self) -> Arc<Vec<Arc<UpstreamProvider>>> {
         self.0.providers.load_full()
     }
 
-    /// The provider with this name, in upper or lower case.
+    /// Finds a provider by name, ignoring case.
     pub fn find(&self, name: &str) -> Option<Arc<UpstreamProvider>> {
         let providers = self.0.providers.load();
         let found = providers
@@ -135,10 +136,10 @@ impl Upstreams {
         found.cloned()
     }
 
-    /// Reads the providers again. One that has not changed keeps what it has fetched. Blocking.
+    /// Reloads the providers. Unchanged ones keep their cached metadata. Blocks on I/O.
     ///
     /// # Errors
-    /// As for [`load_providers`]. All providers then stay as they were.
+    /// See [`load_providers`]. On error, no provider is replaced.
     pub fn reload(&self, authn: &AuthnConfig) -> Result<(), String> {
         let mut providers = load_providers(authn)?;
         for new in &mut providers {
@@ -150,18 +151,18 @@ impl Upstreams {
         Ok(())
     }
 
-    /// The sign-ins that have begun at this node.
+    /// Returns this node's limiter for unfinished logins.
     pub fn login_limiter(&self) -> &UpstreamLoginLimiter {
         &self.0.limiter
     }
 
-    /// Counts that somebody was sent to a provider.
+    /// Counts a redirect to a provider.
     pub fn record_login_start(&self, provider: &UpstreamProvider) {
         let labels = [provider.name(), "begun"];
         self.0.logins.with_label_values(&labels).inc();
     }
 
-    /// Counts how a sign-in has ended, and keeps it for operators.
+    /// Counts the result of a login, and stores it in the provider's status.
     pub fn record_login_result(
         &self,
         provider: &UpstreamProvider,
@@ -174,7 +175,7 @@ impl Upstreams {
         provider.record_result(failure, now);
     }
 
-    /// What this node knows of each provider.
+    /// Returns the status of each provider on this node.
     pub fn states(&self, config: &Config, now: Timestamp) -> Vec<UpstreamState> {
         let url = config.http.public_url.as_ref();
         let base = url.map_or("", |url| url.0.as_str());
@@ -184,23 +185,25 @@ impl Upstreams {
             .collect()
     }
 
-    /// Keeps the result of a trial for the command that waits for it.
+    /// Stores the result of a test login until its command collects it.
     pub fn store_trial(&self, id: String, trial: UpstreamTrial) {
         let mut trials = lock(&self.0.trials);
         trials.push_front((id, trial));
         trials.truncate(MAX_TRIAL_RESULTS);
     }
 
-    /// Hands out the result of a trial, once, if its answer came to this node.
+    /// Removes and returns the result of a test login, if this node handled it.
     pub fn take_trial(&self, id: &str) -> Option<UpstreamTrial> {
         let mut trials = lock(&self.0.trials);
         let index = trials.iter().position(|(key, _)| key == id)?;
         trials.remove(index).map(|(_, trial)| trial)
     }
 
-    /// Fetches what providers publish as long as the node runs, so that nobody waits for it.
+    /// Refreshes metadata and keys in the background, so that logins do not wait for them. Never
+    /// returns.
     pub async fn run_refresh_loop(self, outbound: OutboundClient, now: impl Fn() -> Timestamp) {
-        // A silent provider delays no other one. Dropping the set ends its tasks.
+        // Separate tasks keep an unresponsive provider from delaying the others. Dropping the set
+        // aborts them.
         let mut tasks = JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}
@@ -243,12 +246,11 @@ impl Upstreams {
     }
 }
 
-/// No value behind these locks is ever half changed, so a panic elsewhere does not matter.
+/// Ignores poisoning, because the protected values are never left partially updated.
 fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A date in milliseconds since 1970.
 fn unix_millis(date: Timestamp) -> u64 {
     u64::try_from(date.as_millisecond()).unwrap_or(0)
 }

@@ -1,4 +1,5 @@
-//! Limits the sign-ins that begin and never end. Anybody can begin one, and the cluster keeps a ticket for each.
+//! Limits unfinished logins at external IdPs. Any client can start one, and the cluster stores a
+//! ticket for each.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -10,19 +11,18 @@ use tokio::time::Instant;
 
 use crate::lock;
 
-/// After this time the counts begin anew.
+/// The counts are reset after this time.
 const WINDOW: Duration = Duration::from_secs(600);
-/// Most of one address.
 const MAX_PER_ADDRESS: usize = 1_000;
-/// From so many in all, an address has only a few, so that some addresses cannot take the place of all others.
+/// Above this total, the limit per address is reduced, so that a few addresses cannot crowd out the
+/// rest.
 const PRESSURE_THRESHOLD: usize = 30_000;
 const MAX_PER_ADDRESS_UNDER_PRESSURE: usize = 10;
-/// Most in all.
 const MAX_TOTAL: usize = 100_000;
-/// A sign-in counts once more for so many bytes of its ticket.
+/// A login is counted once more for each multiple of this size in its ticket.
 const BYTES_PER_UNIT: usize = 2048;
 
-/// The sign-ins that have begun at this node and are not known to have ended.
+/// Counts the logins that started on this node and are not known to have finished.
 #[derive(Debug, Default)]
 pub struct UpstreamLoginLimiter(Mutex<WindowCounts>);
 
@@ -33,7 +33,7 @@ struct WindowCounts {
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// One household has all IPv6 addresses with the same first 64 bits.
+/// Groups IPv6 addresses by their /64 prefix, which one household controls.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -42,7 +42,8 @@ fn network(address: IpAddr) -> IpAddr {
 }
 
 impl UpstreamLoginLimiter {
-    /// Counts a sign-in with a ticket of so many bytes, if it may begin. `address` is `None` where many people share it.
+    /// Counts a login with a ticket of this size, or returns false at the limit. `address` is
+    /// `None` if many users share it.
     pub fn try_acquire(&self, address: Option<IpAddr>, bytes: usize) -> bool {
         let mut counts = lock(&self.0);
         if counts
@@ -69,7 +70,7 @@ impl UpstreamLoginLimiter {
         true
     }
 
-    /// Somebody has signed in, which may have begun at another node.
+    /// Records a finished login, which may have started on another node.
     pub fn release(&self, address: Option<IpAddr>) {
         let mut counts = lock(&self.0);
         counts.total = counts.total.saturating_sub(1);

@@ -1,4 +1,5 @@
-//! A provider of OpenID Connect: the code flow with PKCE and a nonce, and logout in both directions.
+//! Delegation to an OpenID Connect provider: the code flow with PKCE and a nonce, and logout in
+//! both directions.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ use crate::exchange::{
 use crate::http_client::{IdpHttpRequest, UpstreamContext};
 use crate::provider::{UpstreamProvider, optional_call, read_secret};
 
-/// Longest id token that a session keeps for its sign-out, in bytes. Each node has it in memory, and an address must hold it.
+/// Longer ID tokens are not kept for logout, because every node holds them in memory and they must
+/// fit into a URL.
 const MAX_ID_TOKEN_HINT_BYTES: usize = 3 << 10;
 
 pub(crate) struct OidcUpstream {
@@ -36,18 +38,18 @@ pub(crate) struct OidcUpstream {
     pub(crate) metadata: FetchCache<OidcMetadata>,
 }
 
-/// What the provider publishes.
+/// The discovery document and the keys of a provider.
 pub(crate) struct OidcMetadata {
     document: ProviderMetadata,
     keys: Vec<Jwk>,
 }
 
-/// The nonce of a request. It tells nothing about the verifier.
+/// Derives the nonce of a request without revealing the PKCE verifier.
 fn nonce(request: &UpstreamRequest) -> String {
     s256_challenge(&format!("nonce {}", request.secret))
 }
 
-/// The code in an answer of OAuth 2.
+/// Extracts the code from an OAuth 2 authorization response.
 pub(crate) fn authorization_code<'a>(
     message: &CallbackMessage<'a>,
 ) -> Result<&'a str, UpstreamError> {
@@ -59,12 +61,12 @@ pub(crate) fn authorization_code<'a>(
     let description = message.single("error_description").unwrap_or(error);
     let cause = match error {
         "unmet_authentication_requirements" => UpstreamErrorKind::ContextUnsupported,
-        // Keycloak: the tab has waited too long, and a new request succeeds.
+        // Keycloak sends this when its login page has expired. A new request succeeds.
         "temporarily_unavailable" if description == "authentication_expired" => {
             UpstreamErrorKind::StateLost
         }
         "temporarily_unavailable" | "server_error" => UpstreamErrorKind::Unreachable,
-        // Providers say the same of somebody whom they do not admit, but with a reason.
+        // Providers use the same error for a user whom they deny, but then add a description.
         "access_denied" if description == error => UpstreamErrorKind::Cancelled,
         _ if [error, description]
             .into_iter()
@@ -107,7 +109,7 @@ impl OidcUpstream {
     }
 
     pub(crate) async fn refresh(&self, context: &UpstreamContext<'_>) {
-        // The failure is kept for operators.
+        // The cache keeps the error for operators.
         let _ = self.metadata(context, Freshness::Current).await;
     }
 
@@ -169,7 +171,7 @@ impl OidcUpstream {
         if request.force {
             fields.extend([("prompt", "login".to_owned()), ("max_age", "0".to_owned())]);
         } else if request.other_account {
-            // Most others ignore `select_account`.
+            // Most other providers ignore `select_account`.
             let issuer = &metadata.document.issuer;
             let has_chooser =
                 issuer == GOOGLE_ISSUER || issuer.starts_with("https://login.microsoftonline.com/");
@@ -205,7 +207,7 @@ impl OidcUpstream {
         let started = clock::timer_now();
         let metadata = self.metadata(context, Freshness::Any).await?;
         let document = &metadata.document;
-        // Otherwise this provider would get the code of another one.
+        // Prevents a mix-up attack, in which this provider would receive another provider's code.
         let issuer_matches = match message.single("iss") {
             Some(issuer) => {
                 issuer == document.issuer || document.issuer.contains(TENANT_PLACEHOLDER)
@@ -325,12 +327,13 @@ impl OidcUpstream {
                 .await?;
             return Ok(signed.as_map().clone());
         }
-        // The parser's message could repeat a claim.
+        // The parser's error could quote a claim.
         serde_json::from_str(&text)
             .map_err(|_| invalid("userinfo: the response is not the expected JSON"))
     }
 
-    /// Runs a check of a token, and once more with newer keys if it names an unknown one.
+    /// Verifies a token. After an unknown key or an invalid signature, refreshes the keys and tries
+    /// once more.
     async fn verify_token(
         &self,
         provider: &UpstreamProvider,
@@ -396,7 +399,8 @@ impl OidcUpstream {
                     None => provider.alias(&["sub", text("sub")?.unwrap_or_default()]),
                 }
             }
-            // Nobody signs the front channel. Only those who took part in the session know its id.
+            // Front-channel requests are unsigned. They rely on the session id, which only the
+            // parties to the session know.
             (None, Some(sid)) => provider.alias(&["sid", sid]),
             (None, None) => return Err(invalid("the request names no session")),
         };
@@ -417,7 +421,8 @@ fn add_userinfo(
         return Err(invalid("userinfo is for another user"));
     }
     let mut userinfo = flatten_claims(userinfo);
-    // What it has verified is its own address, which may not be that of the token.
+    // The verification flags apply to the address in userinfo, which may differ from the one in the
+    // ID token.
     let email = userinfo.iter().find(|(name, _)| name == "email");
     let token_email = claims.values("email");
     if !token_email.is_empty() && email.is_none_or(|(_, values)| values != token_email) {
@@ -435,7 +440,7 @@ fn is_mail_verified(claims: &UpstreamClaims) -> bool {
     !claims.marks_email_unverified() && flags.any(|flag| flag == "true" || flag == "1")
 }
 
-/// Whether the table names a claim that is not there.
+/// Returns whether the settings refer to a claim that is missing.
 fn needs_userinfo(provider: &UpstreamProvider, claims: &UpstreamClaims) -> bool {
     let is_missing = |name: &&str| claims.values(name).is_empty();
     provider.referenced_claims().iter().any(is_missing)

@@ -1,4 +1,5 @@
-//! One provider, whatever its protocol. Nobody waits for it longer than four seconds.
+//! The protocol-independent interface of an external IdP. No request waits for an IdP longer than
+//! four seconds.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -32,19 +33,19 @@ use crate::{lock, unix_millis};
 
 /// The parameter that names a provider.
 pub const NAME_PARAMETER: &str = "client_name";
-/// The parameter of the return address for everything about signing out.
+/// Marks a request to the callback URL as part of a logout.
 pub const LOGOUT_PARAMETER: &str = "logoutendpoint";
 
-/// How long somebody waits for a provider, for all calls of one request together.
+/// The total time for all calls to an IdP during one request.
 const IDP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A provider whose files have been read.
+/// An external IdP whose files have been loaded.
 pub struct UpstreamProvider {
-    /// Its table in the configuration.
+    /// Its `[[authn.upstream]]` table.
     pub settings: UpstreamConfig,
     pub(crate) pattern: Option<regex::Regex>,
     client: ProtocolClient,
-    /// Of the contents of its files.
+    /// The hash of its files, for detecting changes on reload.
     digest: blake3::Hash,
     last_results: Mutex<LastResults>,
 }
@@ -69,7 +70,7 @@ impl fmt::Debug for UpstreamProvider {
     }
 }
 
-/// Reads the file of a secret, which `key` names.
+/// Reads a secret from a file. `setting` is used in errors.
 pub(crate) fn read_secret(setting: &str, path: &Path) -> Result<Zeroizing<String>, String> {
     let describe = |detail: &dyn fmt::Display| format!("{setting}: {}: {detail}", path.display());
     let text = Zeroizing::new(read_bounded(path).map_err(|error| describe(&error))?);
@@ -79,7 +80,8 @@ pub(crate) fn read_secret(setting: &str, path: &Path) -> Result<Zeroizing<String
     }
 }
 
-/// Runs the last call of a login that began at `began`. It gives up before [`with_timeout`] does, so the login can go on without it.
+/// Runs the last call of a login. It times out before [`with_timeout`] does, so the login can
+/// continue without the result.
 pub(crate) async fn optional_call<T>(
     started: Instant,
     call: impl Future<Output = Result<T, UpstreamError>>,
@@ -135,12 +137,12 @@ impl UpstreamProvider {
         self.settings == other.settings && self.digest == other.digest
     }
 
-    /// Its name in the configuration.
+    /// Returns the configured name.
     pub fn name(&self) -> &str {
         &self.settings.name
     }
 
-    /// Whether it can make people prove anew who they are.
+    /// Returns whether the IdP can be made to authenticate the user again.
     pub fn can_force_authn(&self) -> bool {
         self.settings.counts_as_fresh
             || !matches!(
@@ -149,12 +151,11 @@ impl UpstreamProvider {
             )
     }
 
-    /// Whether people have a session there, which outlasts a sign-out here.
+    /// Returns whether the IdP has its own sessions, which outlast a logout at Castor.
     pub fn has_sessions(&self) -> bool {
         !matches!(self.client, ProtocolClient::Header(_))
     }
 
-    /// Whether it can be asked for a way of signing in.
     pub(crate) fn supports_authn_contexts(&self) -> bool {
         let is_supported = matches!(
             self.client,
@@ -163,7 +164,7 @@ impl UpstreamProvider {
         is_supported && self.settings.factors_in.is_none()
     }
 
-    /// The address to which it sends people back; `base` is `http.public_url`.
+    /// Returns the callback URL. `base_url` is `http.public_url`.
     pub fn return_url(&self, base_url: &str) -> String {
         self.return_url_in_style(base_url, self.settings.callback_style())
     }
@@ -172,7 +173,7 @@ impl UpstreamProvider {
         let name = encode(self.name());
         match style {
             CallbackUrlStyle::Path => format!("{base_url}/login/{name}"),
-            // As Apereo CAS has registered it.
+            // Matches the URL that Apereo CAS has registered at the IdP.
             CallbackUrlStyle::Query => {
                 format!(
                     "{base_url}/login?{NAME_PARAMETER}={}",
@@ -182,7 +183,7 @@ impl UpstreamProvider {
         }
     }
 
-    /// The address for everything about signing out.
+    /// Returns the callback URL for logout requests and responses.
     pub fn logout_url(&self, base_url: &str) -> String {
         let url = self.return_url(base_url);
         let separator = if url.contains('?') { '&' } else { '?' };
@@ -196,7 +197,7 @@ impl UpstreamProvider {
             .unwrap_or_default()
     }
 
-    /// The attributes that its table names.
+    /// Returns the claims that the settings refer to.
     pub(crate) fn referenced_claims(&self) -> BTreeSet<&str> {
         let settings = &self.settings;
         let listed = settings.attributes.keys().chain(settings.require.keys());
@@ -204,7 +205,8 @@ impl UpstreamProvider {
         all.map(String::as_str).collect()
     }
 
-    /// Goes on without the claims of a call that failed, unless the user's name or admission depends on them.
+    /// Continues without the claims of a failed call, unless the user name or a `require` rule
+    /// depends on them.
     pub(crate) fn tolerate_failure(
         &self,
         claims: &mut UpstreamClaims,
@@ -225,7 +227,8 @@ impl UpstreamProvider {
         Ok(())
     }
 
-    /// The name by which it ends a session. `parts` say which session it means, or whose.
+    /// Derives an alias by which the IdP's logout requests find a session. `parts` identify the
+    /// session or its user.
     pub fn alias(&self, parts: &[&str]) -> String {
         let mut hasher = blake3::Hasher::new();
         for part in [self.name()].iter().chain(parts) {
@@ -234,10 +237,10 @@ impl UpstreamProvider {
         hasher.finalize().to_hex().chars().take(32).collect()
     }
 
-    /// Where the browser takes a request.
+    /// Builds the authentication request for the browser.
     ///
     /// # Errors
-    /// What it publishes cannot be had, or used.
+    /// Fails if the IdP's metadata is unavailable or unusable.
     #[boxed]
     pub async fn start_login(
         &self,
@@ -257,7 +260,7 @@ impl UpstreamProvider {
         }
     }
 
-    /// The return address with the state in it, for protocols that have no other place for that.
+    /// Adds the state to the callback URL, for protocols without a state parameter.
     pub(crate) fn return_url_with_state(
         &self,
         context: &UpstreamContext<'_>,
@@ -267,7 +270,8 @@ impl UpstreamProvider {
         castor_oidc::authorization::add_query(&self.return_url(context.base_url), &state)
     }
 
-    /// The [state](UpstreamRequest::state) that an answer names, and the member of a federation. Anybody can write both.
+    /// Extracts the [state](UpstreamRequest::state) and the federation member from a response. Both
+    /// are unverified.
     pub fn peek_state_and_entity(
         &self,
         message: &CallbackMessage<'_>,
@@ -278,10 +282,10 @@ impl UpstreamProvider {
         }
     }
 
-    /// What an answer to this request says for certain.
+    /// Verifies the response to `request` and returns its claims.
     ///
     /// # Errors
-    /// Nobody is signed in.
+    /// Fails if the IdP is unreachable or refused the login, or if the response is invalid.
     #[boxed]
     pub async fn verify_response(
         &self,
@@ -316,10 +320,11 @@ impl UpstreamProvider {
         }
     }
 
-    /// Whether the person has proved who they are since the request began.
+    /// Returns whether the user authenticated after the request was made.
     pub fn is_fresh(&self, request: &UpstreamRequest, claims: &UpstreamClaims) -> bool {
         let started = castor_util::clock::timestamp(request.started_at);
-        // Providers give whole seconds. One that was not asked for a new sign-in gets no benefit of the doubt.
+        // IdPs report whole seconds. Clock skew is tolerated only if reauthentication was
+        // requested.
         let skew = if request.force {
             self.skew()
         } else {
@@ -330,7 +335,8 @@ impl UpstreamProvider {
         auth_time.is_some_and(|auth_time| started.duration_since(auth_time) <= margin)
     }
 
-    /// Where the browser signs out at the provider; `None` if that has no such address, or does not answer. `id` is random.
+    /// Builds the logout request for the browser. Returns `None` if the IdP has no logout endpoint
+    /// or is unreachable. `id` must be random.
     #[boxed]
     pub async fn start_logout(
         &self,
@@ -355,10 +361,10 @@ impl UpstreamProvider {
         message.inspect_err(log).ok().flatten()
     }
 
-    /// The sessions that the provider wants to end. `id` is random.
+    /// Determines the sessions that a logout request from the IdP ends. `id` must be random.
     ///
     /// # Errors
-    /// The message is not of the provider.
+    /// Fails if the message is not a valid request from this IdP.
     #[boxed]
     pub async fn handle_logout_request(
         &self,
@@ -380,12 +386,13 @@ impl UpstreamProvider {
         }
     }
 
-    /// Whether it answers that it has not signed somebody out. Nobody checks who wrote that: it changes only a page.
+    /// Returns whether a logout response reports a failure. It is not authenticated, because it
+    /// affects only the text of a page.
     pub fn has_refused_logout(&self, message: &CallbackMessage<'_>) -> bool {
         matches!(self.client, ProtocolClient::Saml(_)) && SamlUpstream::has_refused_logout(message)
     }
 
-    /// Castor's SAML metadata for it; `None` for another protocol.
+    /// Returns Castor's SP metadata for this IdP, or `None` if it does not use SAML.
     pub fn sp_metadata(&self, base_url: &str, institution: &LocalIdpMetadata) -> Option<String> {
         match &self.client {
             ProtocolClient::Saml(saml) => Some(saml.sp_metadata(self, base_url, institution)),
@@ -393,7 +400,7 @@ impl UpstreamProvider {
         }
     }
 
-    /// Its SAML metadata, if that is there and only about it.
+    /// Returns the IdP's SAML metadata, if it is loaded and describes only this IdP.
     pub fn idp_metadata(&self) -> Option<Vec<u8>> {
         match &self.client {
             ProtocolClient::Saml(saml) => saml.metadata.xml(),
@@ -401,7 +408,6 @@ impl UpstreamProvider {
         }
     }
 
-    /// Whether something is fetched for it in the background.
     pub(crate) fn has_background_refresh(&self) -> bool {
         match &self.client {
             ProtocolClient::Oidc(_) => true,
@@ -440,7 +446,7 @@ impl UpstreamProvider {
         let mut last = lock(&self.last_results);
         match failure {
             None => last.success = Some(unix_millis(now)),
-            // These say nothing about the provider.
+            // These errors do not reflect on the health of the IdP.
             Some(failure)
                 if matches!(
                     failure.kind,

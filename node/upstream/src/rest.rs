@@ -1,7 +1,7 @@
-//! The handler for a REST service that checks passwords, in the protocol of `cas.authn.rest` in Apereo CAS.
+//! Verifies passwords at a REST service, with the protocol of `cas.authn.rest` in Apereo CAS.
 //!
-//! It receives a POST with the user's credentials as Basic authentication, and answers with a status, or with the user as JSON. It
-//! cannot be asked about a user without the password.
+//! The service receives a POST with the credentials as Basic authentication, and responds with an
+//! error status or with the user as JSON. Users cannot be looked up without their password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -32,10 +32,10 @@ pub struct RestAuthenticator {
 }
 
 impl RestAuthenticator {
-    /// The handler for this URL.
+    /// Creates a handler for the URL.
     ///
     /// # Errors
-    /// The URL cannot be called.
+    /// Fails if the URL is invalid.
     pub fn new(url: &str, outbound: OutboundClient) -> Result<Self, String> {
         let target = CallTarget::parse(url).map_err(|error| format!("authn.rest.url: {error}"))?;
         Ok(Self { target, outbound })
@@ -45,7 +45,7 @@ impl RestAuthenticator {
         &self,
         credential: &PasswordCredential,
     ) -> Result<HandlerOutcome, RestAuthError> {
-        // The service would take the rest of the name for a part of the password.
+        // The service would treat the rest of the name as part of the password.
         if credential.username().contains(':') {
             return Ok(HandlerOutcome::Rejected(AuthnRejection::UnknownUser));
         }
@@ -58,7 +58,8 @@ impl RestAuthenticator {
         let headers = HeaderMap::from_iter([
             (AUTHORIZATION, basic),
             (ACCEPT, HeaderValue::from_static("application/json")),
-            // The HTTP library leaves it out for an empty body, and some servers then refuse the POST.
+            // The HTTP library omits this header for an empty body, and some servers then reject
+            // the POST.
             (CONTENT_LENGTH, HeaderValue::from(0)),
         ]);
         let request = OutboundRequest {
@@ -75,7 +76,7 @@ impl RestAuthenticator {
     }
 }
 
-/// Why the service has not checked a password.
+/// An error that kept the service from verifying a password.
 #[derive(Debug, thiserror::Error)]
 enum RestAuthError {
     #[error(transparent)]
@@ -110,7 +111,8 @@ impl Authenticator for RestAuthenticator {
     }
 }
 
-/// A service may report the state of an account without looking at the password. So those answers count as failed logins.
+/// A service may report the state of an account without checking the password, so such responses
+/// are treated as failed logins.
 fn parse_verdict(response: &OutboundResponse) -> Result<HandlerOutcome, RestAuthError> {
     Ok(HandlerOutcome::Rejected(match response.status.as_u16() {
         200 => {
@@ -126,7 +128,7 @@ fn parse_verdict(response: &OutboundResponse) -> Result<HandlerOutcome, RestAuth
     }))
 }
 
-/// `None` if any part cannot be read, because an access rule may depend on that part.
+/// Returns `None` if any part is malformed, because an access rule may depend on that part.
 fn parse_user(body: &[u8]) -> Option<HandlerOutcome> {
     let user: Value = serde_json::from_slice(body).ok()?;
     let id = match user.get("id")? {

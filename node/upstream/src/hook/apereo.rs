@@ -1,4 +1,4 @@
-//! Speaks to an endpoint that was written for Apereo CAS, and translates its response into a verdict.
+//! Calls an endpoint that was written for Apereo CAS, and translates its response into a verdict.
 
 use castor_config::types::HookProtocol;
 use castor_ops::outbound::OutboundResponse;
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::rest::parse_values;
 
-/// The response of a REST interrupt. As in Apereo CAS, it interrupts unless it says otherwise.
+/// The response of a REST interrupt. As in Apereo CAS, `interrupt` defaults to true.
 #[derive(Deserialize)]
 struct InterruptResponse {
     interrupt: Option<bool>,
@@ -22,7 +22,7 @@ struct InterruptResponse {
     links: Option<Map<String, Value>>,
 }
 
-/// The URL to get; `None` if such an endpoint has nothing to say about this question.
+/// Returns the URL to fetch, or `None` if this kind of endpoint does not apply to the request.
 pub(super) fn request_url(
     protocol: HookProtocol,
     base: &str,
@@ -31,7 +31,8 @@ pub(super) fn request_url(
     let applies = match protocol {
         HookProtocol::ApereoAttributes => request.event == HookEvent::Login,
         HookProtocol::ApereoAccess => request.event == HookEvent::Service,
-        // It cannot be told that the user has returned, and would interrupt again.
+        // The protocol cannot express that the user has returned, so the endpoint would interrupt
+        // again.
         HookProtocol::ApereoInterrupt | HookProtocol::Castor => request.resumed.is_none(),
     };
     let separator = if base.contains('?') { '&' } else { '?' };
@@ -67,7 +68,8 @@ pub(super) fn parse_response(
         (HookProtocol::ApereoInterrupt, StatusCode::OK) => {
             Ok(interrupt_verdict(parse(&response.body)?))
         }
-        // Apereo CAS ignores the status. A block must not become a failure, which an optional hook would let pass.
+        // Apereo CAS ignores the status. A block must not become a failure, which an optional hook
+        // would ignore.
         (HookProtocol::ApereoInterrupt, status) => {
             match parse(&response.body).map(interrupt_verdict) {
                 Ok(denial @ HookVerdict::Deny { .. }) => Ok(denial),
@@ -103,7 +105,7 @@ fn interrupt_verdict(response: InterruptResponse) -> HookVerdict {
             text: label,
             url: url.as_str().unwrap_or_default().to_owned(),
         };
-        // What the page cannot link to is still shown.
+        // Links that cannot be rendered as such are displayed as text.
         match !is_blocked && link.is_safe() && links.len() < MAX_LINKS {
             true => links.push(link),
             false => text.push_str(&format!("\n{}: {}", link.text, link.url)),

@@ -1,7 +1,7 @@
-//! The protocol of the login hook, version 1. `docs/reference/hook.schema.json` describes it.
+//! The protocol of the login hook, version 1, as described in `docs/reference/hook.schema.json`.
 //!
-//! A response that is not understood in full is a failure, so that a misspelled demand lets nobody in. What a verdict means for a
-//! login is decided by the gate.
+//! Any unknown content makes a response invalid, so that a misspelled requirement does not grant
+//! access. The gate decides how a verdict affects a login.
 
 mod apereo;
 
@@ -30,7 +30,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_STATE_BYTES: usize = 1024;
 const MAX_URL_BYTES: usize = 2048;
 const MAX_LINKS: usize = 10;
-/// Most characters of what a failure quotes from a response.
+/// Limits how much of a response an error quotes.
 const MAX_QUOTED_CHARS: usize = 200;
 
 /// Why the hook is called.
@@ -43,18 +43,18 @@ pub enum HookEvent {
     Service,
 }
 
-/// What the hook is told.
+/// The input of a hook call.
 #[derive(Clone, Copy)]
 pub struct HookRequest<'a> {
-    /// Why it is called.
+    /// Why the hook is called.
     pub event: HookEvent,
-    /// The user, with the marks of the login.
+    /// The user, including the facts of the login.
     pub user: &'a User,
     /// The source of the account.
     pub handler: &'a str,
-    /// What the service calls itself.
+    /// The identifier that the service sent.
     pub service_url: Option<&'a str>,
-    /// Its definition, if that is known.
+    /// The service definition, if known.
     pub service: Option<&'a RegisteredService>,
     /// The IP address of the client.
     pub address: Option<IpAddr>,
@@ -68,11 +68,11 @@ pub struct HookRequest<'a> {
     pub resumed: Option<&'a ResumedInterrupt>,
 }
 
-/// What the hook has decided.
+/// The decision of the hook.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "result", rename_all = "lowercase", deny_unknown_fields)]
 pub enum HookVerdict {
-    /// The login goes on.
+    /// The login continues.
     Allow {
         /// Attributes to add.
         #[serde(default)]
@@ -81,9 +81,9 @@ pub enum HookVerdict {
         #[serde(default)]
         require_mfa: bool,
     },
-    /// The login ends.
+    /// The login is denied.
     Deny {
-        /// What the user reads.
+        /// The message for the user.
         #[serde(default)]
         text: String,
     },
@@ -95,9 +95,9 @@ pub enum HookVerdict {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Interrupt {
-    /// Its kind.
+    /// The kind of page.
     pub kind: InterruptKind,
-    /// Its heading.
+    /// The heading.
     #[serde(default)]
     pub title: String,
     /// Plain text.
@@ -106,10 +106,10 @@ pub struct Interrupt {
     /// Links below the text.
     #[serde(default)]
     pub links: Vec<InterruptLink>,
-    /// Where a redirect leads.
+    /// The target of a redirect.
     #[serde(default)]
     pub url: String,
-    /// The hook gets it back when the user returns. The browser never sees it.
+    /// Passed back to the hook when the user returns. The browser never sees it.
     #[serde(default)]
     pub state: String,
 }
@@ -130,7 +130,7 @@ pub enum InterruptKind {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InterruptLink {
-    /// What the user reads.
+    /// The label.
     pub text: String,
     /// An HTTPS URL.
     pub url: String,
@@ -139,13 +139,13 @@ pub struct InterruptLink {
 /// An interrupt from which the user has returned.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ResumedInterrupt {
-    /// Its kind.
+    /// The kind of the interrupt.
     pub kind: InterruptKind,
-    /// Its [`Interrupt::state`].
+    /// The value of [`Interrupt::state`].
     pub state: String,
 }
 
-/// Why there is no verdict.
+/// An error that kept the hook from returning a verdict.
 #[derive(Debug)]
 pub enum HookError {
     /// The call has failed.
@@ -230,7 +230,8 @@ pub async fn call(
     })
 }
 
-/// Adds the attributes that `hook.attributes` permits. Without `given`, they are unknown.
+/// Adds the attributes that `hook.attributes` permits. If `returned` is `None`, marks them as
+/// unknown.
 pub fn add_attributes(
     hook: &HookConfig,
     user: &mut User,

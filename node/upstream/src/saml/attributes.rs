@@ -1,4 +1,4 @@
-//! Which attributes of an assertion count, and under which names.
+//! Filters the attributes of an assertion and resolves their names.
 
 use castor_saml::message::ValidatedAssertion;
 use castor_saml::metadata::RemoteIdp;
@@ -8,12 +8,13 @@ use castor_user::attributes::Attributes;
 use crate::identity::scope;
 use crate::provider::UpstreamProvider;
 
-/// The attribute that stands for the subject.
+/// The pseudo-attribute that holds the subject.
 const NAME_ID: &str = "NameID";
 const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 
-/// The attributes as they were sent, and again under the names that the table has for them. Values in a scope that is not the
-/// provider's are left out: otherwise one university could name the people of another.
+/// Returns the attributes under their original names, and also under the names that the settings
+/// use. Values outside the IdP's scopes are dropped, so that one university cannot impersonate the
+/// users of another.
 pub(super) fn trusted_attributes(
     provider: &UpstreamProvider,
     remote: &RemoteIdp,
@@ -37,7 +38,7 @@ pub(super) fn trusted_attributes(
             None => attributes.push((name.to_owned(), values)),
         }
     };
-    // A transient one is another at each sign-in.
+    // A transient NameID changes at every login.
     let subject = assertion.name_id.iter();
     let subject = subject.filter(|id| id.format.as_deref() != Some(TRANSIENT));
     add(NAME_ID, &mut subject.map(|id| &id.value));

@@ -1,4 +1,4 @@
-//! Signs somebody out at a SAML provider, and takes the provider's signed requests to sign somebody out here.
+//! Sends logout requests to a SAML IdP, and verifies the IdP's signed logout requests.
 
 use castor_saml::address;
 use castor_saml::binding::redirect::RedirectMessage;
@@ -19,14 +19,13 @@ use crate::exchange::{
 use crate::http_client::UpstreamContext;
 use crate::provider::UpstreamProvider;
 
-/// How long a request to sign out counts.
 const MAX_REQUEST_AGE: SignedDuration = SignedDuration::from_mins(5);
-/// How long Castor's own one does: it may wait while the browser goes round the applications.
+/// Longer, because the browser may first have to visit the services.
 const OUTGOING_REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
-/// Most sessions that one request names.
 const MAX_SESSION_INDEXES: usize = 32;
 
-/// What is needed to sign somebody out there, and the names by which the provider ends the session here.
+/// Returns the data for a later logout at the IdP, and the aliases by which the IdP can end the
+/// local session.
 pub(super) fn remote_session(
     provider: &UpstreamProvider,
     remote: &RemoteIdp,
@@ -135,7 +134,7 @@ impl SamlUpstream {
                 .await?;
             check(&remote).map_err(invalid)?;
         }
-        // Only now is anything decrypted.
+        // Decrypt only after the signature is verified.
         let request = LogoutRequest::parse_with_keys(&root, &self.keys).map_err(invalid)?;
         let header = &request.header;
         let allowed = [
@@ -168,7 +167,8 @@ impl SamlUpstream {
         if aliases.is_empty() {
             aliases.push(provider.alias(&[entity, name]));
         }
-        // A form may come from the provider's server, which would follow a redirect.
+        // Prefer the same binding: a POST may come from the IdP's server, which would follow a
+        // redirect.
         let binding = if message.is_posted { POST } else { REDIRECT };
         let same_binding = remote
             .logout_services

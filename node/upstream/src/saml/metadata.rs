@@ -1,4 +1,5 @@
-//! The metadata of one SAML provider or of a federation: from a file, fetched as a whole, or looked up for each entity id.
+//! Loads the metadata of a SAML IdP or a federation from a file, from one URL, or by a query per
+//! entity id (MDQ).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,30 +20,28 @@ use crate::exchange::{UpstreamError, UpstreamErrorKind, invalid};
 use crate::http_client::{IdpHttpRequest, UpstreamContext};
 use crate::unix_millis;
 
-/// Longest metadata, and longest that is about one provider, in bytes.
 const MAX_AGGREGATE_BYTES: usize = 32 << 20;
 const MAX_ENTITY_BYTES: usize = 1 << 20;
-/// Most entity ids whose look-up is kept.
 const MAX_CACHED_ENTITIES: u64 = 2_000;
-/// Longest entity id, by the standard.
+/// The limit in the SAML specification.
 pub(super) const MAX_ENTITY_ID_BYTES: usize = 1024;
-/// How long somebody waits for newer metadata while there is older one.
+/// How long a login waits for a refresh before it uses the cached metadata.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct IdpMetadataSource {
     settings: upstream::SamlUpstreamConfig,
     signers: Option<Arc<[Certificate]>>,
-    /// What the file has, and when it was read.
+    /// The content of the file, and when it was read.
     file: Option<(Arc<IdpMetadataSet>, Timestamp)>,
     remote: FetchCache<IdpMetadataSet>,
     by_entity: Cache<String, Arc<FetchCache<IdpMetadataSet>>>,
 }
 
-/// The providers in one text.
+/// The IdPs in one metadata document.
 #[derive(Default)]
 struct IdpMetadataSet {
     providers: Vec<Arc<RemoteIdp>>,
-    /// The text, if it is about one provider.
+    /// The original document, if it describes only one IdP.
     xml: Option<Vec<u8>>,
 }
 
@@ -80,7 +79,7 @@ impl IdpMetadataSource {
                         .to_owned(),
                 ));
             }
-            // Metadata that has ended closes its provider, and must not keep the node from starting.
+            // Expired metadata disables its IdP, but must not keep the node from starting.
             let metadata = IdpMetadataSet::parse(&text, signers.as_deref(), now).or_else(|error| {
                 IdpMetadataSet::parse(&text, signers.as_deref(), Timestamp::UNIX_EPOCH)
                     .or(Err(error))
@@ -96,7 +95,7 @@ impl IdpMetadataSource {
         })
     }
 
-    /// Whether one address has all that is needed.
+    /// Returns whether all the metadata comes from one URL.
     pub(crate) fn has_single_url(&self) -> bool {
         self.file.is_none() && (!self.settings.uses_mdq() || self.settings.provider.is_some())
     }
@@ -107,7 +106,7 @@ impl IdpMetadataSource {
 
     pub(crate) async fn refresh(&self, context: &UpstreamContext<'_>) {
         let fetch = self.fetch(context, self.settings.provider.as_deref());
-        // The failure is kept for operators.
+        // The cache keeps the error for operators.
         let _ = self
             .remote
             .get((Freshness::Current, context.now), fetch)
@@ -143,7 +142,7 @@ impl IdpMetadataSource {
         };
         let response = context.send(request).await?;
         match response.status {
-            // The provider has left the federation, so what was there before ends.
+            // The IdP has left the federation, so its cached metadata must be replaced.
             StatusCode::NOT_FOUND if is_mdq => return Ok(IdpMetadataSet::default()),
             StatusCode::OK => {}
             status => {
@@ -160,7 +159,7 @@ impl IdpMetadataSource {
         parsed.map_err(|detail| invalid(format!("saml.metadata_url: {detail}")))
     }
 
-    /// The provider, or the member of the federation that somebody names.
+    /// Returns the configured IdP, or the given member of a federation.
     pub(super) async fn find(
         &self,
         context: &UpstreamContext<'_>,
@@ -179,7 +178,7 @@ impl IdpMetadataSource {
                     .by_entity
                     .get_with_by_ref(entity, async { Arc::default() })
                     .await;
-                // Nothing fetches these in the background.
+                // These entries are not refreshed in the background.
                 let freshness = if freshness == Freshness::Any {
                     Freshness::Current
                 } else {
@@ -268,13 +267,13 @@ impl IdpMetadataSource {
     }
 }
 
-/// Whether metadata may send browsers to an address. A member of a federation cannot send them into their own network, unless the
-/// discovery service is there, too.
+/// Returns whether browsers may be sent to a URL from the metadata. A federation member may not
+/// point into a private network, unless the discovery service is in one too.
 fn is_allowed_endpoint(url: &str, discovery_url: Option<&str>) -> bool {
     let is_private = |url: &str| {
         let uri = url.parse::<http::Uri>().unwrap_or_default();
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        // No federation registers an address in place of a name.
+        // No federation registers an IP address in place of a host name.
         host.parse::<IpAddr>().is_ok() || !host.contains('.') || host.ends_with(".localhost")
     };
     is_secure_url(url) && (!is_private(url) || discovery_url.is_none_or(is_private))

@@ -1,7 +1,7 @@
-//! An identity provider of SAML 2, or a federation of them, for which Castor is a service provider.
+//! Delegation to a SAML 2 IdP or a federation, with Castor as the SP.
 //!
-//! `directory` finds the metadata of a provider, `attributes` says what counts of its attributes, and `logout` signs out in both
-//! directions.
+//! `metadata` finds the metadata of an IdP, `attributes` filters its attributes, and `logout`
+//! implements logout in both directions.
 
 mod attributes;
 mod logout;
@@ -36,17 +36,16 @@ use metadata::{IdpMetadataSource, MAX_ENTITY_ID_BYTES};
 
 pub(crate) struct SamlUpstream {
     settings: upstream::SamlUpstreamConfig,
-    /// The first one signs.
+    /// The first key is used for signing.
     keys: Vec<SamlCredential>,
     pub(crate) metadata: IdpMetadataSource,
 }
 
-/// The id of a request has its state, because some providers lose `RelayState`.
+/// Embeds the state in the request id, because some IdPs lose `RelayState`.
 fn request_id(request: &UpstreamRequest) -> String {
     format!("_{}", request.state)
 }
 
-/// The response in a form.
 fn parse_response(message: &CallbackMessage<'_>) -> Result<Element, UpstreamError> {
     let text = message
         .single(SamlMessageKind::Response.parameter())
@@ -56,7 +55,6 @@ fn parse_response(message: &CallbackMessage<'_>) -> Result<Element, UpstreamErro
     xml::parse(&bytes, &XmlLimits::RESPONSE).map_err(invalid)
 }
 
-/// The endpoint that a browser reaches best.
 fn preferred_endpoint(endpoints: &[SamlEndpoint]) -> Option<&SamlEndpoint> {
     let find = |binding: &str| {
         endpoints
@@ -112,7 +110,7 @@ impl SamlUpstream {
         }
     }
 
-    /// Signs a message, and says how the browser takes it to an address of the provider.
+    /// Signs a message and encodes it for the given binding.
     fn sign_and_encode(
         &self,
         (binding, to): (&str, &str),
@@ -141,7 +139,7 @@ impl SamlUpstream {
         request: &UpstreamRequest,
     ) -> Result<BrowserMessage, UpstreamError> {
         if let (Some(url), None) = (&self.settings.discovery_url, &request.entity) {
-            // Discovery services compare it with the metadata up to the query.
+            // Discovery services compare this URL with the metadata, ignoring the query.
             let return_url = provider.return_url_in_style(context.base_url, CallbackUrlStyle::Path);
             let fields = [
                 ("entityID", self.entity_id(provider, context.base_url)),
@@ -210,7 +208,7 @@ impl SamlUpstream {
         message: &CallbackMessage<'_>,
     ) -> Result<UpstreamClaims, UpstreamError> {
         let root = parse_response(message)?;
-        // Only the provider that was asked can answer.
+        // Accept a response only from the IdP to which the request was sent.
         let find = |freshness| {
             self.metadata
                 .find(context, request.entity.as_deref(), freshness)
@@ -226,7 +224,7 @@ impl SamlUpstream {
                     skew: provider.skew(),
                     keys: &self.keys,
                 };
-                // The caller has used up the state.
+                // The caller has consumed the state, which prevents a replay.
                 ValidatedAssertion::from_response(&root, &expected, |id| id == request_id(request))
             };
             match (
@@ -260,7 +258,8 @@ impl SamlUpstream {
             }
             _ => invalid(error),
         })?;
-        // Keycloak gives the time of its answer, also for a session of yesterday. So only an earlier time says anything.
+        // Keycloak reports the time of its response even for an old session, so only an earlier
+        // time is meaningful.
         let is_past = |time: &Timestamp| context.now.duration_since(*time) > provider.skew();
         let (session, aliases) = logout::remote_session(provider, &remote, &assertion);
         Ok(UpstreamClaims {
@@ -323,7 +322,7 @@ impl SamlUpstream {
     }
 }
 
-/// The failure for a response that signs nobody in.
+/// Converts an unsuccessful status into an error.
 fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) -> UpstreamError {
     let code = match status.detail {
         Some(detail) => format!("{detail:?}"),
@@ -333,7 +332,7 @@ fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) 
     let cause = match status.detail {
         Some(SamlStatusDetail::NoAuthnContext) => UpstreamErrorKind::ContextUnsupported,
         _ if crate::exchange::is_cancellation(message) => UpstreamErrorKind::Cancelled,
-        // Not every provider says why it cannot do what was asked for.
+        // Not every IdP reports that the requested context was the problem.
         None | Some(SamlStatusDetail::RequestUnsupported) if !request.contexts.is_empty() => {
             UpstreamErrorKind::ContextUnsupported
         }
@@ -347,7 +346,8 @@ fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) 
     }
 }
 
-/// Whether the IdP's login page may have expired. SAML has no status for that, so IdPs answer `AuthnFailed` with any message.
+/// Guesses whether the IdP's login page expired. SAML has no status for that, so IdPs send
+/// `AuthnFailed` with various messages.
 fn may_be_timeout(status: &SamlStatus, waited_ms: u64) -> bool {
     const KEYWORDS: [&str; 5] = ["expired", "timeout", "timed out", "too long", "stale"];
     const LONG_WAIT_MS: u64 = 120_000;
