@@ -1,8 +1,7 @@
-//! Decides who may use an application, by rules about the definition, the request and the person.
+//! Access control for services, based on the request and the user's attributes.
 //!
-//! Checked when a ticket is issued and again when it is validated. Rules about the request look at
-//! its sender: the browser when a ticket is issued, the application when it is validated, as in
-//! Apereo CAS.
+//! Access is checked when a ticket is issued and again when it is validated. As in Apereo CAS,
+//! request rules apply to the sender: the browser at issue, and the service at validation.
 
 use std::net::IpAddr;
 
@@ -14,25 +13,25 @@ use super::pattern::Pattern;
 use super::rules::{AttributeCondition, Truth};
 use super::upstream::UpstreamPolicy;
 
-/// The parts of a request that rules look at.
+/// The parts of an HTTP request that access rules can test.
 #[derive(Debug, Clone, Copy)]
 pub struct AccessRequest<'a> {
-    /// The present time.
+    /// The current time.
     pub now: WallMs,
-    /// Address of the client behind the proxies, when it is known.
+    /// The client's IP address behind any proxies, if known.
     pub address: Option<IpAddr>,
-    /// Headers of the request.
+    /// The request headers.
     pub headers: &'a HeaderMap,
 }
 
 /// Whether a principal may use a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessDecision {
-    /// Yes.
+    /// The user may use the service.
     Granted,
-    /// For nobody: the definition is disabled, has expired, or does not allow this request.
+    /// The service is disabled, has expired or does not allow this request, regardless of the user.
     Closed,
-    /// Not for this person.
+    /// This user may not use the service.
     Denied,
     /// The decision depends on values that the session lacks; see [`AccessStrategy::find_unknown`].
     Unknown,
@@ -45,55 +44,56 @@ pub enum AccessStrategy {
     Rules(Box<AccessRules>),
     /// Several strategies.
     Chain {
-        /// Whether all must agree, or one is enough.
+        /// Whether every member must grant access. Otherwise one is enough.
         require_all: bool,
-        /// At least one.
+        /// Never empty.
         members: Vec<AccessStrategy>,
-        /// Target of the redirect for people who are refused.
+        /// Where users are redirected when access is denied.
         unauthorized_redirect_url: Option<String>,
     },
 }
 
-/// One set of rules; all must hold.
+/// A set of access rules, all of which must be satisfied.
 #[derive(Debug, Clone)]
 pub struct AccessRules {
-    /// Whether the application may be used at all.
+    /// Whether the service may be used at all.
     pub enabled: bool,
-    /// Whether an existing session is enough.
+    /// Whether the service accepts an existing SSO session.
     pub sso_enabled: bool,
-    /// Target of the redirect for people who are refused.
+    /// Where users are redirected when access is denied.
     pub unauthorized_redirect_url: Option<String>,
-    /// Whether all attributes of a list must match, or one is enough; for both lists.
+    /// Whether `required` and `rejected` match only if all of their rules do. Otherwise one rule is
+    /// enough.
     pub require_all: bool,
-    /// What the person's attributes must match.
+    /// Rules that the user's attributes must match.
     pub required: Vec<AttributeRule>,
-    /// What the person's attributes must not match.
+    /// Rules that the user's attributes must not match.
     pub rejected: Vec<AttributeRule>,
-    /// Not before this moment.
+    /// The start of the access period, inclusive.
     pub not_before: Option<WallMs>,
-    /// Not after this moment.
+    /// The end of the access period, inclusive.
     pub not_after: Option<WallMs>,
-    /// What the request must match.
+    /// Rules that the request must match.
     pub request: Vec<RequestRule>,
-    /// Where people may have signed in.
+    /// The external IdPs that users may log in with.
     pub upstream: UpstreamPolicy,
 }
 
-/// Holds when a value of the attribute contains a match of one of the patterns.
+/// Matches if one of the patterns is found in any value of an attribute.
 #[derive(Debug, Clone)]
 pub struct AttributeRule {
-    /// Name of the attribute, in upper or lower case.
+    /// The attribute name, compared case-insensitively.
     pub attribute: String,
-    /// Any of these.
+    /// Alternative patterns.
     pub patterns: Vec<Pattern>,
 }
 
-/// Holds when a part of the request contains a match.
+/// Matches if a pattern is found in a part of the request.
 #[derive(Debug, Clone)]
 pub struct RequestRule {
-    /// Which part.
+    /// The part to search.
     pub part: RequestPart,
-    /// The pattern.
+    /// The pattern to search for.
     pub pattern: Pattern,
 }
 
@@ -102,7 +102,7 @@ pub struct RequestRule {
 pub enum RequestPart {
     /// The client's address as text.
     Address,
-    /// A header; one that is missing does not match.
+    /// A header. A missing header never matches.
     Header(String),
 }
 
@@ -130,7 +130,7 @@ impl Default for AccessStrategy {
 }
 
 impl AccessStrategy {
-    /// Whether the application may be used at all with such a request.
+    /// Returns whether the rules that do not depend on the user allow this request.
     pub fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
         match self {
             Self::Rules(rules) => rules.allows_request(request),
@@ -143,8 +143,8 @@ impl AccessStrategy {
         }
     }
 
-    /// Whether this person may use the application with such a request. In a chain of which one
-    /// member is enough, the same member must allow the request and admit the person.
+    /// Evaluates the rules for a user and a request. In an `OR` chain, the same member must allow
+    /// both.
     pub fn evaluate(&self, principal: &User, request: &AccessRequest<'_>) -> Truth {
         match self {
             Self::Rules(rules) if rules.allows_request(request) => rules.evaluate(principal),
@@ -172,7 +172,7 @@ impl AccessStrategy {
         }
     }
 
-    /// An attribute that a rule needs and the session lacks, and the cause.
+    /// Finds an attribute that a rule needs and the session lacks, and returns it with the cause.
     pub fn find_unknown(&self, principal: &User) -> Option<(&str, UnknownCause)> {
         let mut undecided = self
             .conditions()
@@ -189,7 +189,7 @@ impl AccessStrategy {
         })
     }
 
-    /// Whether it is enabled, whatever the time and the request are.
+    /// Returns whether the service is enabled, ignoring time and request rules.
     pub fn is_enabled(&self) -> bool {
         match self {
             Self::Rules(rules) => rules.enabled,
@@ -202,7 +202,7 @@ impl AccessStrategy {
         }
     }
 
-    /// Whether an existing session is enough.
+    /// Returns whether the service accepts an existing SSO session.
     pub fn sso_enabled(&self) -> bool {
         match self {
             Self::Rules(rules) => rules.sso_enabled,
@@ -215,7 +215,8 @@ impl AccessStrategy {
         }
     }
 
-    /// Whether people may come from this provider, or with `None` by their password. In a chain every member must agree.
+    /// Returns whether users may log in at this external IdP, or with a password if `provider` is
+    /// `None`. In a chain, every member must allow it.
     pub fn allows_login_method(&self, provider: Option<&str>) -> bool {
         match self {
             Self::Rules(rules) => rules.upstream.allows(provider),
@@ -223,7 +224,7 @@ impl AccessStrategy {
         }
     }
 
-    /// The names in its `allowedProviders`, as they are written.
+    /// Returns the names in `allowedProviders`, as written.
     pub fn allowed_providers(&self) -> Vec<&str> {
         match self {
             Self::Rules(rules) => {
@@ -239,7 +240,7 @@ impl AccessStrategy {
         }
     }
 
-    /// The rules that keep a person out, for operators.
+    /// Describes, for operators, the attribute rules that deny a user access.
     pub fn denial_reasons(&self, principal: &User) -> Vec<String> {
         let rules = match self {
             Self::Rules(rules) => rules,
@@ -272,7 +273,7 @@ impl AccessStrategy {
         required.chain(rejected).collect()
     }
 
-    /// Target of the redirect for people who are refused.
+    /// Returns where users are redirected when access is denied.
     pub fn unauthorized_redirect_url(&self) -> Option<&str> {
         match self {
             Self::Rules(rules) => rules.unauthorized_redirect_url.as_deref(),

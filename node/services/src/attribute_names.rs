@@ -1,10 +1,10 @@
-//! The official names of attributes in SAML, and what people call them.
+//! Maps between the URNs of SAML attributes and their friendly names.
 
-/// The pseudonym that SAML wants as a name and not as text.
+/// A pseudonym that is sent as a `NameID` rather than a string.
 pub const TARGETED_ID: &str = "eduPersonTargetedID";
-/// The identifier that is the same at all applications.
+/// The identifier that is the same at all SPs.
 pub const SUBJECT_ID: &str = "subject-id";
-/// The identifier that differs from application to application.
+/// The identifier that is different at each SP.
 pub const PAIRWISE_ID: &str = "pairwise-id";
 
 /// Attributes whose values end in a scope.
@@ -16,7 +16,8 @@ const SCOPED_ATTRIBUTES: [&str; 5] = [
     "eduPersonUniqueId",
 ];
 
-/// The attributes that `saml.oid_names` renames. The list must not grow: applications read the others under their usual names.
+/// The attributes that `saml.oid_names` renames. Do not extend this list: existing SPs expect all
+/// others under their friendly names.
 #[rustfmt::skip]
 const CORE_ATTRIBUTES: &[(&str, &str)] = &[
     ("uid", "urn:oid:0.9.2342.19200300.100.1.1"),
@@ -47,7 +48,7 @@ const CORE_ATTRIBUTES: &[(&str, &str)] = &[
     ("schacHomeOrganization", "urn:oid:1.3.6.1.4.1.25178.1.2.9"),
 ];
 
-/// The others that federations agree on.
+/// Other attributes that federations have standardized.
 #[rustfmt::skip]
 const EXTRA_ATTRIBUTES: &[(&str, &str)] = &[
     (SUBJECT_ID, "urn:oasis:names:tc:SAML:attribute:subject-id"),
@@ -79,7 +80,8 @@ const EXTRA_ATTRIBUTES: &[(&str, &str)] = &[
     ("personalIdentityNumber", "urn:oid:1.2.752.29.4.13"),
 ];
 
-/// What stood before the usual name in SAML 1. Metadata still requests attributes in this way.
+/// SAML 1 attribute names consist of one of these and the friendly name. Some metadata still uses
+/// them.
 const SAML1_PREFIXES: [&str; 2] = [
     "urn:mace:dir:attribute-def:",
     "urn:mace:terena.org:attribute-def:",
@@ -92,24 +94,24 @@ fn find_urn(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> 
     entry.map(|(_, urn)| *urn)
 }
 
-/// The official name of an attribute that federations agree on.
+/// Returns the URN of a standard attribute.
 pub fn attribute_urn(name: &str) -> Option<&'static str> {
     core_attribute_urn(name).or_else(|| find_urn(EXTRA_ATTRIBUTES, name))
 }
 
-/// The same for the attributes that `saml.oid_names` renames.
+/// Returns the URN of an attribute that `saml.oid_names` renames.
 pub fn core_attribute_urn(name: &str) -> Option<&'static str> {
     find_urn(CORE_ATTRIBUTES, name)
 }
 
-/// What people call an attribute with this official name.
+/// Returns the friendly name of a standard attribute.
 pub fn friendly_name_for_urn(urn: &str) -> Option<&'static str> {
     let mut entries = CORE_ATTRIBUTES.iter().chain(EXTRA_ATTRIBUTES);
     let entry = entries.find(|(_, candidate)| candidate.eq_ignore_ascii_case(urn));
     entry.map(|(name, _)| *name)
 }
 
-/// What people call an attribute with any of its names.
+/// Converts a URN or a SAML 1 name to the friendly name. Other names are returned unchanged.
 pub fn short_name(name: &str) -> &str {
     let strip = |legacy: &&str| {
         let (prefix, rest) = name.split_at_checked(legacy.len())?;
@@ -119,12 +121,12 @@ pub fn short_name(name: &str) -> &str {
     friendly_name_for_urn(name).or_else(legacy).unwrap_or(name)
 }
 
-/// Whether two names mean one attribute.
+/// Returns whether two names refer to the same attribute.
 pub fn is_same_attribute(name: &str, other: &str) -> bool {
     short_name(name).eq_ignore_ascii_case(short_name(other))
 }
 
-/// Whether services recognise a user by this attribute.
+/// Returns whether services identify users by this attribute.
 pub fn is_identifier(name: &str) -> bool {
     let identifiers = [
         SUBJECT_ID,
@@ -140,7 +142,7 @@ pub fn is_identifier(name: &str) -> bool {
         .any(|candidate| is_same_attribute(candidate, name))
 }
 
-/// Whether the values of an attribute end in a scope.
+/// Returns whether an attribute's values end in a scope.
 pub fn is_scoped(name: &str) -> bool {
     SCOPED_ATTRIBUTES
         .iter()

@@ -1,4 +1,5 @@
-//! Authentication contexts: how SAML 2 service providers say in which way people must sign in, and learn how somebody did.
+//! Authentication context classes. An SP uses them to request a login method, and the IdP to report
+//! the method used.
 
 use std::sync::Arc;
 
@@ -7,29 +8,30 @@ use super::factor_policy::{FactorPolicy, is_satisfied};
 use super::factors::Factor;
 use castor_user::User;
 
-/// A password, and nothing in its place.
+/// A password. A passkey does not satisfy this class.
 const PASSWORD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:Password";
-/// A password over HTTPS. Every sign-in has this, also one with a passkey: many applications ask for it out of habit.
+/// A password over HTTPS. Every login satisfies this class, even one with a passkey, because many
+/// SPs request it by default.
 pub const PASSWORD_PROTECTED: &str =
     "urn:oasis:names:tc:SAML:2.0:ac:classes:PasswordProtectedTransport";
 /// A password and a second factor.
 pub const MULTI_FACTOR: &str = "https://refeds.org/profile/mfa";
 
-/// A way of signing in.
+/// An authentication context class and its requirements.
 #[derive(Debug, PartialEq, Eq)]
 pub struct AuthnContext {
-    /// The URI that stands in messages, as `AuthnContextClassRef`.
+    /// The URI used as `AuthnContextClassRef`.
     pub class: &'static str,
-    /// Stronger ways have a higher number.
+    /// A higher number means a stronger login method.
     pub strength: u8,
-    /// One of these must have been shown. None is needed where it is empty.
+    /// The user must have presented one of these factors, unless the list is empty.
     pub factors: &'static [Factor],
 }
 
-/// All that can be true of a sign-in, the preferred name of each strength first.
+/// All supported classes. Among those of equal strength, the preferred one comes first.
 pub const AUTHN_CONTEXTS: [AuthnContext; 9] = [
     phishing_resistant("https://refeds.org/profile/mfa/phr"),
-    // The same in OpenID Connect.
+    // The OIDC name of the same class.
     phishing_resistant("phr"),
     AuthnContext {
         class: MULTI_FACTOR,
@@ -69,22 +71,23 @@ const fn with_password(class: &'static str, strength: u8) -> AuthnContext {
 }
 
 impl AuthnContext {
-    /// The context with this URI; `None` if no sign-in satisfies it.
+    /// Finds a supported class by its URI.
     pub fn find(class: &str) -> Option<&'static Self> {
         AUTHN_CONTEXTS.iter().find(|context| context.class == class)
     }
 
-    /// Whether a password is not enough.
+    /// Returns whether a second factor is required.
     pub fn requires_mfa(&self) -> bool {
         !self.factors.is_empty()
     }
 
-    /// Whether a passkey does not do.
+    /// Returns whether a password is required, so that a passkey is not accepted.
     pub fn requires_password(&self) -> bool {
         self.class == PASSWORD
     }
 
-    /// Whether somebody signed in like this. A browser that is remembered is no second factor.
+    /// Returns whether a user's login satisfies this class. A trusted browser is not a second
+    /// factor here.
     pub fn is_satisfied_by(&self, principal: &User) -> bool {
         if self.requires_password() {
             return !principal.login.is_passkey();
@@ -97,7 +100,8 @@ impl AuthnContext {
     }
 }
 
-/// The definition of an application that accepts only these ways of signing in, if they rule out a passkey.
+/// Returns a copy of the service that requires a password, if the `accepted` classes rule out
+/// passkeys.
 pub fn without_passkeys(
     service: &RegisteredService,
     accepted: &[&AuthnContext],

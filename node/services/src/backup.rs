@@ -1,8 +1,9 @@
-//! Copies of the definitions in a folder, in `node.state_folder`.
+//! Backs up the definitions folder in `node.state_folder`.
 //!
-//! A node that starts while its folder is empty or half there, because a mount is missing or a copy has failed, takes the rest from
-//! them. A list beside them names those whose files were missing, so that the node judges them like one that never stopped. Nobody
-//! edits all this, and whoever deletes it loses only that.
+//! If a node starts while the folder is empty or incomplete, because of a missing mount or a failed
+//! copy, it takes the remaining definitions from the backup. The backup also lists the files that
+//! were already missing, so that a restart does not change how they are treated. It is not meant to
+//! be edited, and deleting it loses only this protection.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -20,16 +21,16 @@ use super::history::{DefinitionsByPath, FolderHistory, MissingDefinitions};
 use super::stored::{StoredDefinition, StoredDefinitions};
 use castor_util::files::{self, PRIVATE};
 
-/// The place of the copies in `node.state_folder`.
+/// The name of the backup folder in `node.state_folder`.
 pub const BACKUP_FOLDER: &str = "definitions";
-/// The list of missing files, which is no definition. Each name ends with a zero byte.
+/// Lists the missing files. Each name is terminated by a zero byte.
 const MISSING_LIST_FILE: &str = ".missing";
 
-/// Reads a folder as a node has it that keeps copies in `place`: with the definitions that are missing, and still in force. Says
-/// which these are, or why it cannot read that. Blocking; changes nothing.
+/// Loads a folder as a running node sees it, including missing definitions that are still active.
+/// Also returns those, or the error from reading their list. Blocks, and writes nothing.
 ///
 /// # Errors
-/// Those of [`file::load`](super::file::load).
+/// See [`file::load`](super::file::load).
 pub fn load_with_backup(
     folder: &Path,
     backup_root: &Path,
@@ -53,7 +54,7 @@ pub fn load_with_backup(
     Ok((loaded, missing.map(|_| history.missing(folder))))
 }
 
-/// The copies of one folder.
+/// The backup of one definitions folder.
 #[derive(Clone, Debug)]
 pub(super) struct DefinitionBackup {
     source: PathBuf,
@@ -61,7 +62,8 @@ pub(super) struct DefinitionBackup {
 }
 
 impl DefinitionBackup {
-    /// Copies of `folder` below `place`. Another folder gets others: its definitions are not missing from this one.
+    /// Each source folder has its own backup, so that the definitions of one are never considered
+    /// missing from another.
     pub(super) fn new(folder: &Path, backup_root: &Path) -> Self {
         let name = blake3::hash(folder.as_os_str().as_encoded_bytes()).to_hex();
         Self {
@@ -70,7 +72,7 @@ impl DefinitionBackup {
         }
     }
 
-    /// The definitions that were in the folder, and are not among the `known` ones. Blocking.
+    /// Loads the backed-up definitions that are not in `loaded`. Blocking.
     pub(super) fn load_removed(&self, loaded: &DefinitionsByPath) -> DefinitionsByPath {
         let files = list_definitions(&self.path).unwrap_or_default().into_iter();
         let removed = files.filter_map(|copy| {
@@ -84,7 +86,8 @@ impl DefinitionBackup {
         removed.collect()
     }
 
-    /// The files that were missing when an earlier process looked last, and whose definitions were in force. Blocking.
+    /// Returns the files that were missing but still active at the previous process's last load.
+    /// Blocking.
     pub(super) fn read_missing_list(&self) -> io::Result<BTreeSet<PathBuf>> {
         let names = match std::fs::read(self.path.join(MISSING_LIST_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
@@ -96,10 +99,11 @@ impl DefinitionBackup {
         Ok(names.collect())
     }
 
-    /// Copies what has changed, and removes the copies of definitions that are no longer in force. Blocking.
+    /// Copies changed files, and deletes the copies of definitions that are no longer active.
+    /// Blocking.
     pub(super) fn write(&self, history: &FolderHistory) {
         let copied = self.sync_files(&history.definitions);
-        // Also when a copy has failed: it tells what became of all the others.
+        // Write the list even if a copy failed, because the other definitions depend on it.
         let listed = self.write_missing_list(&history.missing(&self.source).files);
         if let Err(error) = copied.and(listed) {
             tracing::warn!(place = %self.path.display(), %error, "cannot save the list of missing definitions, so this node will lose it at a restart");
@@ -136,7 +140,7 @@ impl DefinitionBackup {
                 continue;
             };
             let copy = self.path.join(name);
-            // The last good version of a file with a mistake stays, and so does that of a file that is gone.
+            // Keep the last valid copy of a file that is invalid or missing.
             if service.status == DefinitionStatus::Valid
                 && let Ok(metadata) = std::fs::metadata(original)
                 && !std::fs::metadata(&copy).is_ok_and(|copy| is_up_to_date(&copy, &metadata))

@@ -1,6 +1,8 @@
-//! The address whose pages a definition is for, and the definitions that get them instead, or would.
+//! Extracts the base URL from a service pattern, and finds other definitions that match the same
+//! URLs.
 //!
-//! Only patterns that are as simple as an address and all its pages are understood; of others nothing is said.
+//! Only simple patterns are analyzed: a literal URL, followed by a wildcard for everything below
+//! it.
 
 use std::sync::Arc;
 
@@ -8,14 +10,15 @@ use super::definition::{RegisteredService, ServiceProtocol};
 use super::registry::{RegistrySnapshot, ServiceLookupError};
 use super::uploaded;
 
-/// What follows the address in a pattern: nothing, or a path, query or fragment. Anything else would be another host or page.
+/// Matches an optional path, query or fragment after a base URL. Any other suffix would change the
+/// host or the page.
 pub const SUBPATH_SUFFIX: &str = "([/?#].*)?$";
-/// Other ways in which authors write the same, or nearly the same.
+/// Common spellings of the same, or nearly the same, suffix.
 const SUBPATH_SUFFIXES: [&str; 6] = [SUBPATH_SUFFIX, "(/.*)?$", "(/.*)?", "/.*$", "/.*", "/?.*"];
-/// Characters with a meaning in patterns.
+/// Characters that have a special meaning in patterns.
 pub const METACHARACTERS: &str = "\\.[]{}()*+?^$|";
 
-/// The address whose pages a pattern covers, if it is as simple as that.
+/// Returns the base URL of a pattern that matches one URL and everything below it.
 pub fn extract_base_url(pattern: &str) -> Option<String> {
     let prefix = SUBPATH_SUFFIXES
         .iter()
@@ -24,7 +27,7 @@ pub fn extract_base_url(pattern: &str) -> Option<String> {
     (base_url.contains("://") && !base_url.ends_with('/')).then_some(base_url)
 }
 
-/// The only text that a pattern covers, if it is as simple as that.
+/// Returns the only string that a pattern matches, if the pattern is a literal.
 pub fn parse_literal(pattern: &str) -> Option<String> {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let pattern = pattern.strip_suffix('$').unwrap_or(pattern);
@@ -42,7 +45,7 @@ pub fn parse_literal(pattern: &str) -> Option<String> {
     Some(text)
 }
 
-/// The definition for a URL or an entity id.
+/// Finds the definition for a URL or an entity id.
 fn find_definition<'s>(
     snapshot: &'s RegistrySnapshot,
     protocol: ServiceProtocol,
@@ -54,13 +57,13 @@ fn find_definition<'s>(
     }
 }
 
-/// Pages at the address of a definition that it covers, or the SAML application that it is for; none if its address is not
-/// simple enough to tell.
+/// Returns a few URLs that a definition matches, or the entity id of its SP. Returns none if the
+/// pattern is too complex.
 fn sample_urls(service: &RegisteredService) -> Vec<String> {
     if let Some(entity_id) = service.entity_id() {
         return vec![entity_id.to_owned()];
     }
-    // Another definition never gets the sign-ins of a client.
+    // OIDC clients are looked up by client id, so they cannot be shadowed.
     let base_url =
         extract_base_url(&service.service_id).filter(|_| !service.protocol.has_clients());
     let urls = base_url
@@ -70,8 +73,8 @@ fn sample_urls(service: &RegisteredService) -> Vec<String> {
         .collect()
 }
 
-/// The definition that gets the address of this one when it is gone, or why none does; `None` if its address is not simple enough
-/// to tell.
+/// Looks up a definition's URLs as if the definition were deleted. Returns `None` if its pattern is
+/// too complex.
 pub fn find_fallback(
     snapshot: &RegistrySnapshot,
     service: &RegisteredService,
@@ -81,14 +84,16 @@ pub fn find_fallback(
     Some(find_definition(&others, service.protocol, &url).cloned())
 }
 
-/// Whether a definition serves what it covers: one for many SAML applications only does if its metadata has them.
+/// Returns whether a matching definition is certain to serve `url`. A definition for many SPs
+/// serves only those in its metadata.
 fn serves_for_certain(service: &RegisteredService, url: &str) -> bool {
     service.protocol != ServiceProtocol::Saml
         || service.entity_id().is_some()
         || uploaded::is_dedicated_to(&service.document, url)
 }
 
-/// The definition that gets all requests which this one is meant for, as far as its address is simple enough to tell.
+/// Finds the definition that receives all requests meant for `service`. Only simple patterns are
+/// analyzed.
 pub fn find_shadowing(
     snapshot: &RegistrySnapshot,
     service: &RegisteredService,
@@ -96,7 +101,8 @@ pub fn find_shadowing(
     let mut shadowing = None;
     for url in sample_urls(service) {
         match find_definition(snapshot, service.protocol, &url) {
-            // The metadata of others may not have the application. Then the next definition counts.
+            // The SP may be missing from that definition's metadata, in which case the next
+            // definition applies.
             Ok(matched) if !serves_for_certain(matched, &url) => return None,
             Ok(matched) if matched.id != service.id => shadowing = Some(Arc::clone(matched)),
             _ => return None,

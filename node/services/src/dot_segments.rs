@@ -1,13 +1,14 @@
-//! Finds dot segments in the path of a URL, in any spelling.
+//! Detects dot segments in a URL path, in any encoding.
 //!
-//! Service definitions and proxy policies match the text of a URL. Browsers and servers resolve `..` first, and they
-//! recognise different spellings of it: browsers read `%2e` as a dot, web servers decode `%2F` before they match
-//! locations, some servers read a backslash as a slash, and Java servers drop what follows a `;`. If any of them finds
-//! a dot segment, the URL leads to another place than the one that was matched.
+//! Service definitions and proxy policies match the text of a URL, but browsers and servers resolve
+//! `..` first. They recognize different spellings: browsers read `%2e` as a dot, web servers decode
+//! `%2F` before matching locations, some servers treat a backslash as a slash, and Java servers
+//! drop everything after `;`. If any of them sees a dot segment, the URL leads to a different path
+//! than the one that was matched.
 
-/// Whether any browser or server finds a segment `.` or `..` in a path.
+/// Returns whether any browser or server would see a `.` or `..` segment in `path`.
 pub fn has_dot_segment(path: &str) -> bool {
-    // Most paths end here: every spelling of a dot contains `.` or `%`.
+    // Fast path: every spelling of a dot contains `.` or `%`.
     if !path.contains(['.', '%']) {
         return false;
     }

@@ -1,5 +1,5 @@
-//! Tries a URL or a SAML 2 service provider, and a person there: which definition counts, whether they get in, and what the
-//! application learns. Uses the code of sign-ins and validations, but issues no ticket.
+//! Simulates a login for operators: which definition applies, whether a user is granted access, and
+//! what is released. It runs the same code as a real login, but issues no ticket.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -24,76 +24,76 @@ use castor_user::{AccountId, User};
 
 const IDP_ONLY_MESSAGE: &str = "it allows only external IdPs, not passwords (`exclusive` in its delegatedAuthenticationPolicy)";
 
-/// The URL of an application; see `ServiceUrl` for its two spellings.
+/// The service URL to test. See `ServiceUrl` for its two forms.
 #[derive(Clone, Copy, Debug)]
 pub struct DryRunUrl<'a> {
-    /// As definitions are matched with it.
+    /// The URL that definitions are matched against.
     pub url: &'a str,
-    /// As servers read it, if that differs.
+    /// The normalized form, if it differs.
     pub normalized: Option<&'a str>,
 }
 
-/// The person in question, with their details if a handler knows them.
+/// The user to test.
 #[derive(Clone, Debug)]
 pub struct DryRunUser {
     /// The name as typed.
     pub name: String,
-    /// The person, and the handler that knows them.
+    /// The account and its authentication handler, if one was found.
     pub account: Option<(User, &'static str)>,
-    /// From where they come, if that matters.
+    /// The client address to simulate.
     pub address: Option<IpAddr>,
-    /// What all applications demand of second factors.
+    /// The global MFA settings.
     pub factors: config::MfaConfig,
 }
 
-/// The result for a URL.
+/// The result of a dry run.
 #[derive(Debug)]
 pub struct DryRunResult {
-    /// All definitions that cover it, in the order in which they are tried.
+    /// All matching definitions, in evaluation order.
     pub matching: Vec<Arc<RegisteredService>>,
     /// The definition that applies.
     pub definition: Result<Arc<RegisteredService>, ServiceLookupError>,
-    /// The result for the person, if a definition applies.
+    /// The result for the user, if a definition applies.
     pub user: Option<DryRunUserResult>,
-    /// Why the SAML metadata of the application cannot be used, if somebody has looked.
+    /// Why the SP's metadata is unusable, if it was checked.
     pub metadata_error: Option<String>,
 }
 
-/// The result for a person there.
+/// The result of a dry run for one user.
 #[derive(Debug)]
 pub struct DryRunUserResult {
     /// The user name.
     pub name: String,
-    /// Why they are refused; `None` when they are admitted.
+    /// Why access is denied, or `None` if it is granted.
     pub denial: Option<DryRunDenial>,
-    /// What the application learns; `None` if the person is unknown or has no user name there.
+    /// What the service receives. `None` if the user is unknown, or has no name at the service.
     pub released: Option<ReleasedAttributes>,
-    /// The second factor that they need; `None` if they are refused.
+    /// The MFA requirement. `None` if access is denied.
     pub mfa: Option<MfaRequirement>,
-    /// The name that a SAML application gets, if somebody has looked.
+    /// The `NameID` that an SP receives, if a node has computed it.
     pub name_id: Option<NameIdPreview>,
     /// Why a SAML assertion is not encrypted although the service has a key.
     pub warning: Option<String>,
 }
 
-/// Why nobody, or somebody, gets in.
+/// Why a dry run denies access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DryRunDenial {
-    /// The definition has a mistake.
+    /// The definition has errors.
     InvalidDefinition,
-    /// The definition is switched off.
+    /// The definition is disabled.
     Disabled,
-    /// It has expired, or is closed at this time or to a request without address and headers.
+    /// The definition has expired, or its time or request rules do not match.
     Closed,
-    /// No handler knows the person.
+    /// No handler knows the user.
     UnknownUser,
-    /// People of this handler are not admitted.
+    /// Users of this handler are not allowed.
     Handler(String),
-    /// Only people who sign in at another provider are admitted.
+    /// Only logins at an external IdP are allowed.
     Password,
-    /// People who sign in at this provider are not admitted.
+    /// Logins at this external IdP are not allowed.
     Provider(String),
-    /// The person does not meet these rules.
+    /// The user fails these rules.
     Rules(Vec<String>),
 }
 
@@ -129,7 +129,7 @@ impl fmt::Display for DryRunDenial {
     }
 }
 
-/// Tries a URL with these definitions, and a person there. It may be the redirect URI of a client.
+/// Simulates a login to a CAS service URL or a client's redirect URI.
 pub fn for_url(
     snapshot: &RegistrySnapshot,
     (target, mapping): (DryRunUrl<'_>, &ClaimMapping),
@@ -157,8 +157,8 @@ pub fn for_url(
     )
 }
 
-/// Tries the SAML 2 service provider with this entity id. Its metadata is not looked at here: `told` is what a node says that
-/// has it.
+/// Simulates a login to a SAML 2 SP. The metadata is not read here; `node_result` comes from a node
+/// that has it.
 pub fn for_sp(
     snapshot: &RegistrySnapshot,
     (entity_id, node_result): (&str, SamlPreview),
@@ -180,7 +180,7 @@ pub fn for_sp(
     if let Some(outcome) = result.user.as_mut().filter(|_| needs_metadata)
         && node_result.attributes.is_none()
     {
-        // Without the metadata, even the name would be another one than at a sign-in.
+        // Without the metadata, even the user name would differ from that of a real login.
         let text = "no running node has both this SP's metadata and a signing key: check the \
                     entity id, and run `castor saml list`";
         outcome
@@ -199,7 +199,7 @@ pub fn for_sp(
     result
 }
 
-/// Tries the client of OpenID Connect or OAuth 2 with this id. It learns what it may ask for.
+/// Simulates a login to an OIDC or OAuth 2 client that requests all of its scopes.
 pub fn for_client(
     snapshot: &RegistrySnapshot,
     (client_id, mapping): (&str, &ClaimMapping),
@@ -220,7 +220,7 @@ pub fn for_client(
                 service.oidc.as_ref()?,
                 without_oversized_attributes(&subject),
             );
-            // A trial has the attributes of an account, but not its id.
+            // A dry run has the account's attributes, but not its id.
             user.login.account_id = AccountId::NotSupported;
             let mut release = service.release_claims(&user, &client.scopes, mapping)?;
             if matches!(client.subject, SubjectType::Stable) {
@@ -308,14 +308,14 @@ fn evaluate_user(
     }
 }
 
-/// The user without the attributes that no session could release.
+/// Returns a copy of the user without the attributes that do not fit in a session.
 pub fn without_oversized_attributes(user: &User) -> User {
     let mut user = user.clone();
     fit_into_session(&mut user, std::iter::empty());
     user
 }
 
-/// The second factor that a person needs at an application, with a request that asks for none itself.
+/// Evaluates the MFA requirement for a request that does not itself ask for MFA.
 fn mfa_requirement(
     service: &RegisteredService,
     principal: &User,
@@ -338,7 +338,7 @@ fn mfa_requirement(
     mfa
 }
 
-/// Why a person is refused at an application, for a request without headers.
+/// Returns why access is denied, or `None` if it is granted.
 fn check_access(
     service: &RegisteredService,
     principal: &User,
@@ -355,7 +355,8 @@ fn check_access(
     }
 }
 
-/// The rule by which a service has refused a user, in the words of a trial. It has none of the user's values.
+/// Describes the rule that denied a user access. The text contains none of the user's attribute
+/// values.
 pub fn describe_denial(service: &RegisteredService, principal: &User, handler: &str) -> String {
     match denial_reason(service, principal, handler) {
         DryRunDenial::Password => IDP_ONLY_MESSAGE.to_owned(),
@@ -376,7 +377,7 @@ fn denial_reason(service: &RegisteredService, principal: &User, handler: &str) -
     }
 }
 
-/// Why a definition admits nobody, whatever the request is.
+/// Returns why a definition denies all requests, if it does.
 pub fn inactive_reason(service: &RegisteredService) -> Option<DryRunDenial> {
     if service.status != DefinitionStatus::Valid {
         Some(DryRunDenial::InvalidDefinition)
@@ -385,7 +386,7 @@ pub fn inactive_reason(service: &RegisteredService) -> Option<DryRunDenial> {
     }
 }
 
-/// Which attributes an application may learn, in words; empty if it learns none.
+/// Describes the attributes that a service may receive. Returns an empty string if there are none.
 pub fn describe_release(release: &AttributeRelease) -> String {
     let describe_mapping = |map: &[(String, Vec<String>)]| {
         let entries = map

@@ -1,4 +1,4 @@
-//! What a definition says about Duo.
+//! The Duo settings of a service.
 
 use std::borrow::Cow;
 
@@ -6,40 +6,41 @@ use castor_config::DuoConfig;
 use castor_config::types::DuoFailureMode;
 use castor_user::{FactorProof, User};
 
-/// What happens while Duo does not answer.
+/// What happens while Duo is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DuoOutageMode {
-    /// Nobody gets in.
+    /// Logins fail.
     Closed,
     /// The password is enough.
     Open,
-    /// The same, and the application is told that Duo was shown.
+    /// The password is enough, and the service is informed that Duo succeeded.
     Phantom,
-    /// People are sent to Duo without a health check.
+    /// Users are sent to Duo without a health check.
     Unchecked,
 }
 
 /// The part of a `multifactorPolicy` that concerns Duo.
 #[derive(Clone, Debug, Default)]
 pub struct DuoPolicy {
-    /// The ids by which the definition names Duo.
+    /// The Duo provider ids that the definition lists.
     pub ids: Vec<String>,
-    /// `None` leaves it to the configuration.
+    /// Overrides the configured failure mode.
     pub failure_mode: Option<DuoOutageMode>,
 }
 
 impl DuoPolicy {
-    /// Whether the definition accepts Duo under this id. Apereo CAS can have several applications at Duo, with other policies.
+    /// Returns whether the definition accepts this provider id. Apereo CAS can have several Duo
+    /// integrations with different policies.
     pub fn accepts(&self, id: &str) -> bool {
         self.ids.is_empty() || self.ids.iter().any(|accepted| accepted == id)
     }
 
-    /// Whether Duo is set up under an id that the definition accepts.
+    /// Returns whether Duo is configured under an id that the definition accepts.
     pub fn is_configured(&self, duo: &DuoConfig) -> bool {
         duo.is_enabled() && (self.accepts(DuoConfig::ID) || self.accepts(&duo.id))
     }
 
-    /// The failure mode in force.
+    /// Returns the definition's failure mode, or else the configured one.
     pub fn effective_failure_mode(&self, duo: &DuoConfig) -> DuoOutageMode {
         self.failure_mode.unwrap_or(match duo.failure_mode {
             DuoFailureMode::Closed => DuoOutageMode::Closed,
@@ -47,7 +48,7 @@ impl DuoPolicy {
         })
     }
 
-    /// The person as the application of this definition is told of them.
+    /// In phantom mode, reports Duo as presented if it was waived for this service.
     pub(super) fn apply_phantom_mode<'p>(&self, service_id: i64, user: &'p User) -> Cow<'p, User> {
         let mut user = Cow::Borrowed(user);
         if self.failure_mode == Some(DuoOutageMode::Phantom)

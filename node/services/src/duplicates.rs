@@ -1,10 +1,12 @@
-//! Two definitions for one SAML application or one client id: nobody could tell which of them counts, so the second is refused.
+//! Rejects a second definition for the same SP or client id, because it would be unclear which one
+//! applies.
 //!
-//! For SAML, only definitions whose `serviceId` is as simple as an entity id are understood. Those that were twins before stay as they
-//! are, and can be changed.
+//! For SAML, this covers only definitions with a literal entity id. Existing duplicates are kept
+//! and can still be edited.
 //!
-//! Authors at two nodes may be as fast as each other, so every node remembers for a moment what somebody is about to make. In a
-//! divided cluster both succeed. Afterwards the older definition counts.
+//! Two operators may create a definition at different nodes at once, so each node briefly reserves
+//! the ids being created. During a partition both succeed, and the older definition takes
+//! precedence afterward.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -18,10 +20,10 @@ use super::json;
 use super::uploaded::{self, METADATA_KEY};
 use castor_util::clock::monotonic;
 
-/// So long a definition is remembered that somebody is about to make. By then all nodes have it that can be reached.
+/// Long enough for a new definition to be replicated to all reachable nodes.
 const RESERVATION_TTL: Duration = Duration::from_secs(5);
 
-/// A definition for one application, which says by itself who it is.
+/// The entity id or client id of a definition for exactly one SP or client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceIdentity {
     /// The id of the definition.
@@ -31,27 +33,29 @@ pub struct ServiceIdentity {
 }
 
 impl ServiceIdentity {
-    /// Reads the text of a definition that is to be stored.
+    /// Extracts the identity from the text of a definition.
     pub fn parse(key: &str, text: &str) -> Option<Self> {
-        // Others need not be read.
+        // Avoid parsing definitions of other protocols.
         let has_marker = ["SamlRegisteredService", "clientId"].map(|marker| text.contains(marker));
         let text = Some(text).filter(|_| has_marker.contains(&true))?;
         Self::from_document(key, &to_json_with_secrets(&json::parse(text).ok()?))
     }
 
-    /// Whether the text of a definition can be for the same application. Much faster than [`Self::parse`], and never wrong when it
-    /// says no: every word of the id must be in the text, unless an escape could hide it.
+    /// Returns whether `text` may define the same service. Much faster than [`Self::parse`], and
+    /// has no false negatives: every word of the id must occur in the text, unless an escape could
+    /// hide it.
     pub fn may_appear_in(&self, text: &str) -> bool {
         let mut words = self.entity_id.split(|c: char| !c.is_ascii_alphanumeric());
         words.all(|word| text.contains(word)) || text.contains("\\u") || text.contains("&#")
     }
 
-    /// The application.
+    /// Returns the entity id, or `client <id>` for a client.
     pub fn entity_id(&self) -> &str {
         &self.entity_id
     }
 
-    /// Reads a definition; `None` if it is for another protocol, or for several applications.
+    /// Extracts the identity from JSON. Returns `None` for other protocols, and for definitions
+    /// that match several SPs.
     pub fn from_document(key: &str, document: &Json) -> Option<Self> {
         let class = document["@class"].as_str()?;
         let entity_id = if ServiceProtocol::from_class(class).has_clients() {
@@ -69,7 +73,7 @@ impl ServiceIdentity {
         })
     }
 
-    /// The same for a definition that is in force.
+    /// Extracts the identity of a loaded service.
     pub fn from_service(service: &RegisteredService) -> Option<Self> {
         let explicit = service.entity_id().map(str::to_owned);
         let explicit = explicit.or_else(|| service.client_id().map(client_identity));
@@ -86,29 +90,29 @@ impl ServiceIdentity {
     }
 }
 
-/// What stands in the place of an entity id, which never has a blank.
+/// The result cannot collide with an entity id, which never contains a space.
 fn client_identity(id: &str) -> String {
     format!("client {id}")
 }
 
-/// The definitions that somebody is about to make, by their application.
+/// The definitions that are being created, keyed by entity id.
 #[derive(Debug, Default)]
 pub struct IdentityReservations(Mutex<HashMap<String, (ServiceIdentity, Instant)>>);
 
 impl IdentityReservations {
-    /// Remembers definitions of an author at this node.
+    /// Reserves identities for a request at this node.
     ///
     /// # Errors
-    /// Somebody else is about to make one for the same application.
+    /// Fails if one is already reserved for another definition.
     pub fn reserve(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
         self.try_insert(proposed, |_, _| false)
     }
 
-    /// The same for an author at any node. If two have begun at the same moment, the definition with the lower id counts at all
-    /// nodes.
+    /// Reserves identities for a request at any node. Of two concurrent requests, the lower
+    /// definition id wins at every node.
     ///
     /// # Errors
-    /// [`reserve`](Self::reserve).
+    /// Fails if a definition with a lower id holds a reservation.
     pub fn arbitrate(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
         let numeric_id =
             |identity: &ServiceIdentity| identity.key.parse::<i64>().unwrap_or(i64::MAX);
@@ -117,7 +121,8 @@ impl IdentityReservations {
         })
     }
 
-    /// Forgets the definitions with an id in `changed`, unless they are still `wanted` for the same application.
+    /// Releases the reservations of `changed` definitions, unless they are still `proposed` with
+    /// the same identity.
     pub fn release_changed(&self, changed: &HashSet<String>, proposed: &[ServiceIdentity]) {
         let proposed: HashSet<(&str, &str)> =
             proposed.iter().map(ServiceIdentity::as_pair).collect();
@@ -127,7 +132,7 @@ impl IdentityReservations {
         self.lock().retain(|_, (identity, _)| is_kept(identity));
     }
 
-    /// Forgets definitions that were refused.
+    /// Releases the reservations of a rejected request.
     pub fn release(&self, proposed: &[ServiceIdentity]) {
         let mut reservations = self.lock();
         for identity in proposed {
@@ -171,8 +176,8 @@ impl IdentityReservations {
     }
 }
 
-/// Says for each of the `wanted` definitions whether its application has another one. The definitions `before` with an id in
-/// `changed` are replaced or deleted.
+/// Returns an error for each `proposed` definition that duplicates another. Existing definitions
+/// whose id is in `changed` are being replaced or deleted.
 pub fn find_conflicts(
     existing: &[ServiceIdentity],
     changed: &HashSet<String>,
@@ -281,7 +286,7 @@ mod tests {
             sp_identity("2", "https://a.edu/sp"),
         );
         let (first, second) = (std::slice::from_ref(&first), std::slice::from_ref(&second));
-        // Each has begun before the other node asks.
+        // Both nodes reserve locally before either queries the other.
         let (node_a, node_b) = (
             IdentityReservations::default(),
             IdentityReservations::default(),
@@ -297,7 +302,7 @@ mod tests {
         let errors = node_a.arbitrate(second).unwrap_err();
         assert!(errors.contains("Wiki (definition 1)"), "{errors}");
         node_b.arbitrate(first).unwrap();
-        // One after the other.
+        // Sequential requests: the first wins.
         let (node_a, node_b) = (
             IdentityReservations::default(),
             IdentityReservations::default(),
@@ -307,7 +312,7 @@ mod tests {
         node_b.reserve(first).unwrap_err();
         node_b.release(second);
         node_b.reserve(first).unwrap();
-        // Somebody deletes a definition, and makes another one at once.
+        // Deleting a definition releases its reservation immediately.
         let changed = HashSet::from(["1".to_owned()]);
         node_b.release_changed(&changed, first);
         node_b.reserve(second).unwrap_err();

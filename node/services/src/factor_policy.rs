@@ -1,4 +1,5 @@
-//! Who needs a second factor, and which rule says so: one judgement for every sign-in, and for trials.
+//! Decides whether a user needs a second factor, and by which rule. All logins and dry runs use
+//! this code.
 
 use std::fmt;
 
@@ -14,7 +15,7 @@ use castor_user::attributes;
 use castor_user::{AttributeOrigin, FactorProof, User};
 use castor_util::clock;
 
-/// The factors that somebody needs, and why.
+/// The factors that a user needs, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MfaRequirement {
     /// Any of these is enough; empty if none is needed.
@@ -23,39 +24,40 @@ pub struct MfaRequirement {
     pub reason: MfaReason,
 }
 
-/// Why somebody needs a second factor, or none.
+/// Why a second factor is or is not required.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MfaReason {
-    /// The definition of the application demands one.
+    /// The service definition requires it.
     Definition,
-    /// `factors.demanded_of` means the person.
+    /// `factors.demanded_of` matches the user.
     GlobalRule,
-    /// The definition asks nobody, whatever other rules say.
+    /// The definition bypasses MFA for all users, overriding other rules.
     ServiceBypass,
-    /// The definition lets people with such attributes off.
+    /// The definition exempts the user by an attribute.
     ExemptUser,
-    /// `factors.demanded_of` means the person from this moment on, in milliseconds since 1970.
+    /// `factors.demanded_of` matches the user, but applies only from this time.
     RequiredFrom(WallMs),
-    /// `factors.demanded_of` does not count in this network.
+    /// The client's network is exempt from `factors.demanded_of`.
     ExemptNetwork,
-    /// `factors.demanded_of` does not count at this protocol.
+    /// The protocol is exempt from `factors.demanded_of`.
     ExemptProtocol,
-    /// No rule means the person.
+    /// No rule matches the user.
     NoRule,
 }
 
-/// How somebody comes in.
+/// The circumstances of a login that the global MFA rule depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct MfaContext {
-    /// The date.
+    /// The current time.
     pub now: WallMs,
-    /// Whether it is from one of `factors.exempt_networks`.
+    /// Whether the client is in one of `factors.exempt_networks`.
     pub is_exempt_network: bool,
     /// `None` for Castor's own pages.
     pub protocol: Option<AccessProtocol>,
 }
 
-/// What `factors.demanded_of` and its exceptions say about somebody: [`MfaReason::GlobalRule`] if they need a factor.
+/// Evaluates `factors.demanded_of` and its exemptions. Returns [`MfaReason::GlobalRule`] if the
+/// user needs a second factor.
 pub fn evaluate_global_rule(
     rules: &config::MfaConfig,
     user: &User,
@@ -78,7 +80,7 @@ pub fn evaluate_global_rule(
 }
 
 impl MfaReason {
-    /// The reason in one word, for programs.
+    /// Returns a machine-readable name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Definition => "definition",
@@ -124,37 +126,37 @@ impl fmt::Display for MfaRequirement {
 /// The `multifactorPolicy` of a definition.
 #[derive(Debug, Clone, Default)]
 pub struct FactorPolicy {
-    /// Any of these is enough. None are wanted if it is empty.
+    /// The accepted factors. If empty, the definition does not require MFA.
     pub factors: Vec<Factor>,
-    /// Only people with a matching attribute are asked.
+    /// Limits the requirement to users with a matching attribute.
     pub trigger: Option<AttributeTrigger>,
-    /// Nobody is asked, not even for a rule that holds for all applications.
+    /// Exempts all users, even from the global rule.
     pub bypassed: bool,
-    /// People with a matching attribute are not asked.
+    /// Exempts users with a matching attribute.
     pub bypass: Option<AttributeTrigger>,
-    /// People without the attribute of `bypass` are not asked.
+    /// Also exempts users who lack the attribute of `bypass`.
     pub bypass_if_missing: bool,
-    /// A session is not enough, even with the factor.
+    /// Requires a new login, even if the session has the factor.
     pub force: bool,
-    /// An earlier factor in the same browser does not count.
+    /// A trusted browser does not replace the second factor.
     pub ignore_trusted_browser: bool,
-    /// Whoever has a factor needs it, even if no rule demands one. No definition can say this: it is for Castor's own sites,
-    /// and for SAML applications that would like a factor.
+    /// Requires MFA of every user who has enrolled a factor. Not set by definitions, but for
+    /// Castor's own pages and for SPs that prefer MFA.
     pub require_if_enrolled: bool,
-    /// The application asks for one of these in its request. No definition can say this.
+    /// The factors that the service's request asks for. Not set by definitions.
     pub requested: Vec<Factor>,
-    /// The application is told that a factor was shown: see [`FactorPolicy::with_asserted_factors`].
+    /// Whether Castor asserts MFA to the service. See [`FactorPolicy::with_asserted_factors`].
     pub asserts_mfa: bool,
-    /// What concerns Duo.
+    /// The Duo settings.
     pub duo: DuoPolicy,
 }
 
-/// Selects people by their attributes.
+/// Selects users by their attributes.
 #[derive(Debug, Clone)]
 pub struct AttributeTrigger {
-    /// Names of attributes; one is enough.
+    /// The attributes to test. One match is enough.
     pub names: Vec<String>,
-    /// Matches a part of one of the values.
+    /// The pattern to search for in their values.
     pub value: Pattern,
 }
 
@@ -182,8 +184,9 @@ impl AttributeTrigger {
 }
 
 impl FactorPolicy {
-    /// The policy of an application that is told that one of these factors was shown. Everybody needs one, and a remembered
-    /// browser is none. People who are let off are not asked; the application must learn that they showed nothing.
+    /// Adapts the policy for a service to which Castor asserts one of `factors`. Every user must
+    /// then present one, even in a trusted browser. Exempt users are still not prompted, and MFA
+    /// must not be asserted for them.
     #[must_use]
     pub fn with_asserted_factors(mut self, factors: &[Factor]) -> Self {
         self.requested = intersect_or_first(self.requested, factors);
@@ -192,8 +195,8 @@ impl FactorPolicy {
         self
     }
 
-    /// The factors of which this person needs one; empty if none is needed. `everywhere` says that the person needs one
-    /// for every application.
+    /// Returns the factors of which the user must present one. The list is empty if MFA is not
+    /// required.
     pub fn required_factors(&self, principal: &User, required_globally: bool) -> Vec<Factor> {
         let global = if required_globally {
             MfaReason::GlobalRule
@@ -203,7 +206,7 @@ impl FactorPolicy {
         self.evaluate(principal, global).factors
     }
 
-    /// The factors that this person needs, with the reason. `general` is what the rule for all applications says.
+    /// Returns the user's MFA requirement. `global` is the result of the global rule.
     pub fn evaluate(&self, principal: &User, global: MfaReason) -> MfaRequirement {
         let not_required = |reason| MfaRequirement {
             factors: Vec::new(),
@@ -239,7 +242,8 @@ impl FactorPolicy {
     }
 }
 
-/// The factors that satisfy both demands. Where none does, the first demand stays: no request can weaken a definition.
+/// Returns the factors that satisfy both requirements. If there are none, the first wins, so that a
+/// request cannot weaken a definition.
 fn intersect_or_first(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
     if first.is_empty() {
         return second.to_vec();
@@ -252,7 +256,7 @@ fn intersect_or_first(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
     if common.is_empty() { first } else { common }
 }
 
-/// Whether a session satisfies a demand.
+/// Returns whether a session has one of the `required` factors.
 pub fn is_satisfied(principal: &User, required: &[Factor], policy: &FactorPolicy) -> bool {
     if required.is_empty() {
         return true;
@@ -269,7 +273,7 @@ pub fn is_satisfied(principal: &User, required: &[Factor], policy: &FactorPolicy
     let has_required = required.iter().any(has_factor)
         && !(policy.ignore_trusted_browser
             && authentication.factor_proof() == Some(FactorProof::TrustedBrowser));
-    // A further factor takes the place of the key in the login facts.
+    // Check the passkey separately, because a later factor replaces it in the login's factor ids.
     let has_passkey =
         required.contains(&Factor::SecurityKey) && authentication.has_current_passkey();
     has_required || has_passkey

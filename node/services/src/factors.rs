@@ -1,6 +1,6 @@
 //! The kinds of second factors, and their names.
 
-/// What the audit log has in place of a factor if the pass for a day stood for it.
+/// The factor name in the audit log when a bypass code was used.
 pub const BYPASS_CODE_AUDIT_NAME: &str = "mfa-gauth, by a pass for a day";
 
 /// A kind of second factor.
@@ -8,43 +8,43 @@ pub const BYPASS_CODE_AUDIT_NAME: &str = "mfa-gauth, by a pass for a day";
 pub enum Factor {
     /// A security key or passkey.
     SecurityKey,
-    /// A code from an app.
+    /// A code from a TOTP authenticator.
     Totp,
-    /// Duo's Universal Prompt. Duo keeps what people have registered.
+    /// Duo's Universal Prompt. Duo stores the enrollments.
     Duo,
 }
 
-/// What a kind of second factor is called. Others know these words, so they stay.
+/// The names of a kind of factor. They are visible externally, and must not change.
 #[derive(Debug)]
 pub struct FactorNames {
-    /// The id that Apereo CAS has for it: in definitions, and for applications.
+    /// The provider id of Apereo CAS, used in definitions and reported to services.
     pub id: &'static str,
-    /// Older ids that mean the same in definitions.
+    /// Older ids that definitions may still use.
     pub legacy_ids: &'static [&'static str],
-    /// What people show: in metrics and in the console.
+    /// The name in metrics and in the console.
     pub label: &'static str,
-    /// The field of a form in which they show it.
+    /// The form field that carries the user's response.
     pub form_field: &'static str,
-    /// The thing that they register: in addresses, and in the keys of texts.
+    /// The name in URL paths and message keys.
     pub slug: &'static str,
-    /// All that they have registered, in the administration interface.
+    /// The field of the administration API that lists a user's factors of this kind.
     pub api_field: &'static str,
-    /// The thing in the audit log.
+    /// The description in the audit log.
     pub audit_name: &'static str,
 }
 
 impl Factor {
-    /// All, the safest first.
+    /// All kinds, strongest first.
     pub const ALL: [Self; 3] = [Self::SecurityKey, Self::Totp, Self::Duo];
-    /// Those that people register at Castor.
+    /// The kinds that users enroll at Castor.
     pub const BUILT_IN: [Self; 2] = [Self::SecurityKey, Self::Totp];
 
-    /// What it is called.
+    /// Returns the external names.
     pub fn names(self) -> &'static FactorNames {
         match self {
             Self::SecurityKey => &FactorNames {
                 id: "mfa-webauthn",
-                // The older protocol for keys is served by the newer one.
+                // WebAuthn supersedes U2F.
                 legacy_ids: &["mfa-u2f"],
                 label: "key",
                 form_field: "answer",
@@ -73,12 +73,12 @@ impl Factor {
         }
     }
 
-    /// The id that Apereo CAS has for it.
+    /// Returns the provider id of Apereo CAS.
     pub fn id(self) -> &'static str {
         self.names().id
     }
 
-    /// The factor that Apereo CAS means.
+    /// Parses a current or legacy provider id.
     pub fn parse(id: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|factor| {
             let names = factor.names();

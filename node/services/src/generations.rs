@@ -1,8 +1,11 @@
-//! Generations of services. Disabling or deleting a service ends its generation, and with it every token and
-//! proxy-granting ticket that was issued until then. An edit or an unreadable file does not.
+//! Tracks service generations, which revoke long-lived credentials.
 //!
-//! A generation is named by the ticket time of its end. Each node records the changes that it observes, and the latest time
-//! wins. The versions of a stored definition also carry the end, for the nodes that observed nothing.
+//! Disabling or deleting a service ends its generation, and so invalidates every token and PGT
+//! issued until then. An edit or an unreadable file does not.
+//!
+//! A generation is identified by the ticket time of its end. Each node records the changes that it
+//! observes, and the latest time wins. The versions of a stored definition also carry this time,
+//! for nodes that did not observe the change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,13 +18,13 @@ use super::RegisteredService;
 use super::definition::DefinitionStatus;
 use super::stored::StoredDefinition;
 
-/// Most services whose last end is kept. The oldest are dropped.
+/// Beyond this limit, the oldest end times are dropped.
 const MAX_TRACKED_SERVICES: usize = 10_000;
 
 /// For each service id, when its last generation ended.
 pub type GenerationEnds = BTreeMap<i64, WallMs>;
 
-/// The ends that this node knows.
+/// The generation end times known to this node.
 #[derive(Default)]
 pub struct ServiceGenerations {
     ends: ArcSwap<GenerationEnds>,
@@ -40,7 +43,7 @@ impl std::fmt::Debug for ServiceGenerations {
     }
 }
 
-/// The definitions in force.
+/// A view of the current registry snapshot.
 pub(crate) struct ObservedDefinitions<'a> {
     pub(crate) services: &'a [Arc<RegisteredService>],
     pub(crate) source_file: &'a dyn Fn(i64) -> Option<&'a Path>,
@@ -49,7 +52,7 @@ pub(crate) struct ObservedDefinitions<'a> {
 }
 
 impl ServiceGenerations {
-    /// Whether the generation of a service has ended since a credential was issued.
+    /// Returns whether a service's generation has ended since a credential was issued.
     pub fn has_ended(&self, service: i64, issued_at: WallMs) -> bool {
         self.ends
             .load()
@@ -57,12 +60,12 @@ impl ServiceGenerations {
             .is_some_and(|end| issued_at <= *end)
     }
 
-    /// All that are known.
+    /// Returns all known end times.
     pub fn ends(&self) -> Arc<GenerationEnds> {
         self.ends.load_full()
     }
 
-    /// Adds what other nodes have seen.
+    /// Merges end times, keeping the latest for each service.
     pub fn merge(&self, remote: &GenerationEnds) {
         self.ends.rcu(|current| {
             let mut merged = GenerationEnds::clone(current);
@@ -81,8 +84,9 @@ impl ServiceGenerations {
         });
     }
 
-    /// Begins to watch. A service that is disabled now may have been disabled while no node ran, so its generation ends. Not if it
-    /// has ended before: then this node may only have an old file.
+    /// Starts observing. A service that is disabled now may have been disabled while no node was
+    /// running, so its generation ends. If it already has an end time, nothing changes, because
+    /// this node's file may just be outdated.
     pub(crate) fn start(
         &self,
         now: Box<dyn Fn() -> WallMs + Send>,
@@ -98,7 +102,7 @@ impl ServiceGenerations {
         self.observe(definitions);
     }
 
-    /// Notes the services that were disabled or deleted since the last call.
+    /// Ends the generation of each service that was disabled or deleted since the last call.
     pub(crate) fn observe(&self, definitions: &ObservedDefinitions<'_>) {
         let mut observer = self.observer.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(GenerationObserver { now, enabled }) = observer.as_mut() else {
@@ -164,7 +168,8 @@ fn is_disabled(service: &RegisteredService) -> bool {
     service.status == DefinitionStatus::Valid && !service.access.is_enabled()
 }
 
-/// OAuth clients and CAS proxies do.
+/// Returns whether the service receives long-lived credentials, as OAuth clients and CAS proxies
+/// do.
 fn holds_credentials(service: &RegisteredService) -> bool {
     service.status == DefinitionStatus::Valid
         && (service.oidc.is_some() || service.proxy.may_proxy())

@@ -1,20 +1,21 @@
-//! Restricts an application to people from certain authentication handlers.
+//! Restricts a service to the users of certain authentication handlers.
 //!
-//! A user name belongs to one handler, so signing in again would not help: people of other handlers are refused.
+//! Each user name belongs to one handler, so other users are denied access rather than asked to log
+//! in again.
 
-/// Names of handlers, in upper or lower case.
+/// The authentication handlers that a service accepts. Names are case-insensitive.
 #[derive(Debug, Clone, Default)]
 pub struct HandlerPolicy {
-    /// The person's handler must be one of these; any when empty.
+    /// The user's handler must be one of these, unless the list is empty.
     pub required: Vec<String>,
-    /// The person's handler must not be one of these.
+    /// The user's handler must not be one of these.
     pub excluded: Vec<String>,
-    /// A passkey does not stand for the password. Here signing in again does help.
+    /// Whether a user who logged in with a passkey must log in again with a password.
     pub requires_password: bool,
 }
 
 impl HandlerPolicy {
-    /// Whether people of this handler may use the application.
+    /// Returns whether users of this handler may use the service.
     pub fn allows(&self, handler: &str) -> bool {
         let is_listed =
             |names: &[String]| names.iter().any(|name| name.eq_ignore_ascii_case(handler));

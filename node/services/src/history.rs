@@ -1,8 +1,8 @@
-//! The definitions of a folder as they were last read, for what is gone or cannot be read now.
+//! Remembers the definitions of a folder, in case their files vanish or become unreadable.
 //!
-//! A mount that is not there, or a copy that failed, looks like a folder from which somebody has deleted definitions. Promises: a
-//! deleted definition counts at once, and stays out of force; when many go, or all of them, the last good ones of those stay in
-//! force until each is back or an operator confirms that they were removed.
+//! A missing mount or a failed copy looks the same as a deliberate deletion. Deleting a few
+//! definitions takes effect immediately. If many or all of them vanish, their last valid versions
+//! stay active until the files return or an operator confirms the removal.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -15,40 +15,38 @@ use super::RegisteredService;
 use castor_util::clock::timer_now;
 use castor_util::mass_removal::{REMOVAL_WINDOW, is_plausible_removal};
 
-/// Definitions by the file that has them.
 pub(super) type DefinitionsByPath = HashMap<PathBuf, Arc<RegisteredService>>;
 
-/// What a folder had.
+/// The state of a definitions folder at the previous load.
 #[derive(Debug, Default)]
 pub(super) struct FolderHistory {
-    /// Its definitions, as they were last read without a mistake, and the stored ones beside them.
+    /// The last valid version of each definition, including those stored in the cluster.
     pub(super) definitions: DefinitionsByPath,
-    /// The files as they were last parsed.
     pub(super) cache: super::file::ParseCache,
-    /// The files that are gone, and whose definitions are still in force.
+    /// Files that have vanished, but whose definitions are still active.
     missing: BTreeSet<PathBuf>,
-    /// When a definition went, with its id, for [`REMOVAL_WINDOW`].
+    /// The removal time and id of each definition removed within [`REMOVAL_WINDOW`].
     recently_removed: HashMap<PathBuf, (Instant, i64)>,
-    /// Device and number of the folder. Another one is there when a mount has come or gone.
+    /// The folder's device and inode. They change when a file system is mounted or unmounted there.
     folder_id: Option<(u64, u64)>,
 }
 
-/// Definitions that are gone from their folder, and still in force.
+/// Definitions that have vanished from their folder but are still active.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingDefinitions {
-    /// Their files.
+    /// The missing files.
     pub files: Vec<PathBuf>,
     /// How many definitions the folder had.
     pub total: usize,
 }
 
 impl FolderHistory {
-    /// Whether something is known about a folder.
     pub(super) fn has_definitions_in(&self, folder: &Path) -> bool {
         self.definitions.keys().any(|path| path.starts_with(folder))
     }
 
-    /// Takes out what is below a folder that cannot be read. What was missing before is so still.
+    /// Removes and returns the definitions below an unreadable folder, except those that were
+    /// already missing.
     pub(super) fn take_below(&mut self, folder: &Path) -> Vec<(PathBuf, Arc<RegisteredService>)> {
         let missing = &self.missing;
         let is_below = |path: &Path| path.starts_with(folder) && !missing.contains(path);
@@ -57,24 +55,25 @@ impl FolderHistory {
             .collect()
     }
 
-    /// Adds definitions that an earlier process had, and that are gone. Those among `missing` were in force without a file.
+    /// Adds definitions that a previous process had loaded and whose files are gone. Those in
+    /// `missing` were already active without a file.
     pub(super) fn restore(&mut self, removed: DefinitionsByPath, missing: BTreeSet<PathBuf>) {
         if !removed.is_empty() {
             let missing = missing.into_iter();
             self.missing
                 .extend(missing.filter(|path| removed.contains_key(path)));
             self.definitions.extend(removed);
-            // Nobody knows whether this is the same folder.
+            // The folder may have been replaced since then.
             self.folder_id = None;
         }
     }
 
-    /// Adds definitions that are gone to those that were `read`, if they stay in force.
+    /// Adds the definitions that stay active without a file to `loaded`.
     pub(super) fn retain_missing(&mut self, folder: &Path, loaded: &mut DefinitionsByPath) {
         let folder_id = std::fs::metadata(folder).ok();
         let folder_id = folder_id.map(|folder_id| (folder_id.dev(), folder_id.ino()));
         let is_same_folder = std::mem::replace(&mut self.folder_id, folder_id) == folder_id;
-        // Whoever moves a definition to another file, or to the cluster, removes nothing.
+        // Moving a definition to another file, or into the cluster, is not a removal.
         let ids: HashSet<i64> = loaded.values().map(|service| service.id).collect();
         let is_removed = |path: &Path, id: i64| !loaded.contains_key(path) && !ids.contains(&id);
         let in_folder = self.definitions.iter();
@@ -84,7 +83,7 @@ impl FolderHistory {
         let removed = removed.map(|(path, service)| (path.clone(), Arc::clone(service)));
         let (mut missing, newly_removed): (DefinitionsByPath, DefinitionsByPath) =
             removed.partition(|(path, _)| self.missing.contains(path));
-        // What went one after the other counts together.
+        // Removals in quick succession are counted together.
         self.recently_removed
             .retain(|path, (since, id)| since.elapsed() < REMOVAL_WINDOW && is_removed(path, *id));
 
@@ -117,7 +116,7 @@ impl FolderHistory {
         }
     }
 
-    /// Forgets the definitions that are gone. What goes next has nothing to do with them.
+    /// Drops the missing definitions and resets the count of recent removals.
     pub(super) fn forget_missing(&mut self) {
         self.recently_removed.clear();
         for path in std::mem::take(&mut self.missing) {

@@ -1,10 +1,9 @@
-//! Finds the definitions that may cover a URL, without trying all of them.
+//! Finds the definitions that may match a URL, without trying all of them.
 //!
-//! Every pattern except the widest has literals of which at least one must occur in a URL: a host
-//! name, a path. One pass over the URL looks for the literals of all definitions at once, in upper
-//! or lower case. Only definitions with a literal that was found are tried, and those without
-//! literals. For each definition, the index uses the literals that it shares with the fewest other
-//! definitions, so that a thousand definitions take no longer than ten.
+//! All but the broadest patterns require some literal, such as a host name or a path. One
+//! case-insensitive pass over the URL searches for the literals of all definitions. Only the
+//! definitions with a hit, and those without literals, are then tried. Each definition is indexed
+//! by its rarest literals, so a lookup among a thousand definitions is as fast as among ten.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -15,7 +14,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickBuilder, AhoCorasickKind, MatchKind};
 use super::definition::RegisteredService;
 use super::pattern::LiteralSet;
 
-/// The literals of a set of definitions. Definitions are named by their position.
+/// Maps literals to definitions, which are identified by their position in evaluation order.
 #[derive(Debug, Default)]
 pub(super) struct LiteralIndex {
     automaton: Option<AhoCorasick>,
@@ -26,7 +25,7 @@ pub(super) struct LiteralIndex {
 }
 
 impl LiteralIndex {
-    /// `ordered` has the definitions in the order in which they are tried.
+    /// Builds the index. `ordered` must be in evaluation order.
     pub(super) fn new(ordered: &[Arc<RegisteredService>]) -> Self {
         let sets: Vec<Cow<'_, [LiteralSet]>> =
             ordered.iter().map(|s| s.required_literals()).collect();
@@ -63,7 +62,7 @@ impl LiteralIndex {
         }
     }
 
-    /// Positions of the definitions that may cover a URL, in order.
+    /// Returns the sorted positions of the definitions that may match a URL.
     pub(super) fn candidates(&self, url: &str) -> Vec<u32> {
         let mut positions = self.unindexed.clone();
         if let Some(automaton) = &self.automaton {
@@ -82,14 +81,13 @@ fn build_automaton<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<AhoCo
     AhoCorasickBuilder::new()
         .ascii_case_insensitive(true)
         .match_kind(MatchKind::Standard)
-        // With a table of all transitions it would be a quarter faster, but fourteen times as
-        // large.
+        // A DFA would be a quarter faster, but fourteen times as large.
         .kind(Some(AhoCorasickKind::ContiguousNFA))
         .build(literals)
         .ok()
 }
 
-/// For each literal, the number of definitions that could use it.
+/// Counts the definitions in which each literal occurs.
 fn count_literals<'s>(sets: &'s [Cow<'_, [LiteralSet]>]) -> HashMap<&'s [u8], usize> {
     let mut counts: HashMap<&[u8], usize> = HashMap::new();
     for sets in sets {

@@ -1,22 +1,21 @@
-//! A tolerant JSON reader that remembers the line of every value.
+//! An Hjson parser that records the line of every value.
 //!
-//! People write service definitions by hand and paste them from many places, and Apereo CAS reads them
-//! as Hjson: comments, trailing and missing commas, keys and values without quotes, single quotes, text
-//! of several lines in three single quotes, no braces around the whole. This reader accepts the same,
-//! and its errors name the line and the key. It limits the size of the text, the nesting and the number
-//! of values. When a key is given twice, the last one counts, as in Apereo CAS, and is marked. Text
-//! without quotes that ends in a comma is refused, because Hjson takes the comma as part of it.
+//! Apereo CAS reads service definitions as Hjson, which extends JSON with comments, optional
+//! commas, unquoted keys and values, single quotes, multiline strings and optional root braces.
+//! This parser accepts the same syntax, and limits the size, the nesting and the number of values.
+//!
+//! As in Apereo CAS, the last of duplicate keys wins. An unquoted string that ends in a comma is
+//! rejected, because Hjson would include the comma in the value.
 
 use std::fmt;
 
-/// Largest definition, in bytes.
+/// The maximum size of a definition.
 pub const MAX_DEFINITION_BYTES: usize = 256 * 1024;
 const MAX_DEPTH: usize = 32;
 const MAX_VALUES: usize = 20_000;
-/// Longest number, in characters.
 const MAX_NUMBER_CHARS: usize = 64;
 
-/// What is wrong with a text, and on which line (1-based).
+/// A syntax error and its line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct JsonError {
@@ -61,12 +60,12 @@ pub struct JsonMember {
     pub line: u32,
     /// Its value.
     pub node: JsonNode,
-    /// The same key appeared earlier, with a value that does not count.
+    /// Whether this member replaced an earlier one with the same key.
     pub is_duplicate: bool,
 }
 
 impl JsonValue {
-    /// The kind of value in words, for messages.
+    /// Describes the type of the value, for error messages.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -85,10 +84,11 @@ impl fmt::Display for JsonValue {
     }
 }
 
-/// Reads one document.
+/// Parses a document.
 ///
 /// # Errors
-/// Names the line and the mistake; repeats nothing of the text except a key or a character.
+/// Fails on a syntax error or an exceeded limit. The message quotes at most a key or one character
+/// of the input.
 pub fn parse(text: &str) -> Result<JsonNode, JsonError> {
     if text.len() > MAX_DEFINITION_BYTES {
         return Err(JsonError {
@@ -175,7 +175,7 @@ impl<'a> HjsonParser<'a> {
         Ok(())
     }
 
-    /// The whole text: one value, or keys and values without braces around them.
+    /// Parses one value, or the members of a root object without braces.
     fn parse_document(&mut self) -> Result<JsonNode, JsonError> {
         let line = self.line;
         let checkpoint = (self.rest, self.line, self.column);
@@ -220,7 +220,7 @@ impl<'a> HjsonParser<'a> {
         self.parse_members(Some(open_line), depth)
     }
 
-    /// Keys and values up to a brace, or to the end of the text when no brace was opened.
+    /// Parses members up to the closing brace, or to the end of the input if `open_line` is `None`.
     fn parse_members(
         &mut self,
         open_line: Option<u32>,
@@ -277,7 +277,7 @@ impl<'a> HjsonParser<'a> {
         }
     }
 
-    /// A comma, the end of a line, or the end of the list or object.
+    /// Expects a comma, a line break, or the end of the list or object.
     fn parse_separator(
         &mut self,
         close: char,
@@ -318,8 +318,8 @@ impl<'a> HjsonParser<'a> {
         Ok(word.to_owned())
     }
 
-    /// A value without quotes: a number, `true`, `false` or `null` when nothing else follows it,
-    /// otherwise text up to the end of the line.
+    /// Parses a number, `true`, `false` or `null` if it stands alone, and otherwise a string up to
+    /// the end of the line.
     fn parse_unquoted(&mut self) -> Result<JsonValue, JsonError> {
         if self
             .peek()
@@ -327,8 +327,7 @@ impl<'a> HjsonParser<'a> {
         {
             return Err(self.error("a value is expected: text goes in double quotes"));
         }
-        // No such value is longer; without this limit, a long line would be searched again for
-        // every value.
+        // Limit the lookahead, or a long line would be rescanned for every value.
         let lookahead: String = self.rest.chars().take(MAX_NUMBER_CHARS).collect();
         let terminators = [",", "]", "}", "#", "//", "/*", "\n"];
         let end = terminators
@@ -377,7 +376,7 @@ impl<'a> HjsonParser<'a> {
         self.rest = rest;
     }
 
-    /// Text of several lines in three single quotes, without the indentation of the first.
+    /// Parses a `'''` string, and strips the indentation of the opening quotes from each line.
     fn parse_multiline(&mut self) -> Result<String, JsonError> {
         let (open_line, indent) = (self.line, self.column);
         self.advance(3);

@@ -1,6 +1,6 @@
-//! An application's public key, which encrypts values that only the application may read.
+//! Encrypts values with a service's public key.
 //!
-//! RSA with the padding of PKCS #1 version 1.5, because existing applications decrypt that.
+//! Uses RSA with PKCS #1 v1.5 padding, because that is what existing services decrypt.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_config::pem;
 
-/// Largest key file, in bytes.
+/// The maximum size of a key file.
 pub const MAX_KEY_BYTES: usize = 16 * 1024;
 
-/// A key that encrypts.
+/// A service's RSA public key.
 #[derive(Clone)]
 pub struct ServicePublicKey {
     key: Arc<Pkcs1PublicEncryptingKey>,
@@ -30,10 +30,10 @@ impl fmt::Debug for ServicePublicKey {
 }
 
 impl ServicePublicKey {
-    /// Reads a key as PEM (`PUBLIC KEY`) or DER (SubjectPublicKeyInfo).
+    /// Parses a key in PEM (`PUBLIC KEY`) or DER (SubjectPublicKeyInfo) format.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// Fails unless the input is an RSA public key of at least 2048 bits.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let pem = pem::decode(bytes).map_err(|error| error.to_string())?;
         let der = pem
@@ -46,7 +46,7 @@ impl ServicePublicKey {
         Ok(Self { key: Arc::new(key) })
     }
 
-    /// Encrypts a text and returns it in Base64; `None` when it is too long for the key.
+    /// Encrypts `text` and encodes it in Base64. Returns `None` if it is too long for the key.
     pub fn encrypt(&self, text: &str) -> Option<String> {
         let mut out = vec![0; self.key.ciphertext_size()];
         let encrypted = self.key.encrypt(text.as_bytes(), &mut out).ok()?;

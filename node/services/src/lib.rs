@@ -1,22 +1,26 @@
-//! The registered applications: who may use them, and what they learn.
+//! The service registry: which services exist, who may use them, and which attributes they receive.
 //!
-//! - [`definition`]: one registered service from its JSON text
-//! - [`mod@file`]: a folder of definitions; a mistake affects only its own definition
-//! - [`history`]: what the folder had, for what is gone or cannot be read now; [`backup`]: the same over a restart
-//! - [`registry`]: the set in force; the first definition that covers a service URL counts
-//! - [`stored`]: definitions that the cluster keeps itself
-//! - [`dry_run`]: what would happen to a URL, and to a person there
-//! - `rivals`: two definitions for one address; [`base_url`]: one that never counts; [`duplicates`]: two for one SAML application
-//! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
-//! - [`hook_attributes`]: what the login hook may add; [`rules`]: conditions on attributes; [`roles`]: who is an operator
-//! - [`generations`]: when a service was disabled or deleted; [`user_view`]: what a protocol may read of a user
-//! - [`factors`]: the kinds of second factors; [`authn_context`]: what SAML calls them
-//! - [`factor_policy`]: who needs one, and by which rule
-//! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it; [`attribute_names`]: what SAML calls attributes
-//! - [`proxy`]: whether it may proxy; [`saml`]: the terms for SAML 2 service providers; [`uploaded`]: their metadata
-//! - [`oidc`]: the terms for clients of OpenID Connect and OAuth 2, and what they learn; [`connect`]: connects one
-//! - [`service_url`]: the URL that an application names when it asks; [`dot_segments`]: paths that browsers change
-//! - [`pattern`]: Java regular expressions; [`json`] and [`yaml`]: the text of definitions, with line numbers
+//! Loading:
+//!
+//! - [`definition`] parses one service definition, using [`json`], [`yaml`] and [`pattern`] (Java
+//!   regular expressions).
+//! - [`mod@file`] loads a folder of definitions, and [`stored`] adds those stored in the cluster.
+//! - [`history`] and [`backup`] keep definitions active when their files vanish or become
+//!   unreadable.
+//!
+//! Lookup:
+//!
+//! - [`registry`] finds the first definition that matches a [`service_url`].
+//! - [`dry_run`] explains a lookup to an operator. [`base_url`] and [`duplicates`] find conflicting
+//!   definitions.
+//!
+//! Policies:
+//!
+//! - [`access`], [`handlers`] and [`participation`] decide who may use a service, and with which
+//!   session.
+//! - [`factor_policy`] decides who needs MFA, and [`proxy`] whether a service may proxy.
+//! - [`release`] selects the user name and attributes that a service receives.
+//! - [`saml`] and [`oidc`] hold the settings of SAML SPs and OIDC clients.
 
 pub mod access;
 pub mod attribute_names;

@@ -1,7 +1,8 @@
-//! What a definition says about an application that uses OpenID Connect or OAuth 2, and what such an application learns.
+//! The settings of an OIDC or OAuth 2 client, and the claims released to it.
 //!
-//! Most fields have the name and the meaning that they have in Apereo CAS; [`definition`](super::definition) reads them.
-//! Where the application hears of logouts stands in [`RegisteredService`], as for all protocols.
+//! Most settings have the same meaning as in Apereo CAS, and are parsed in
+//! [`definition`](super::definition). Logout settings are in [`RegisteredService`], as for all
+//! protocols.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,142 +21,141 @@ use castor_user::attributes::Attributes;
 use castor_user::{AccountId, AttributeOrigin, User};
 use serde_json::Value;
 
-/// The scope that makes a request one of OpenID Connect.
+/// The scope that marks an OpenID Connect request.
 pub const OPENID: &str = "openid";
 /// The scope for tokens that outlast the SSO session.
 pub const OFFLINE_ACCESS: &str = "offline_access";
-/// The claim that says whether the mail address is the user's own.
+/// The claim that states whether the email address is verified.
 pub const EMAIL_VERIFIED: &str = "email_verified";
-/// The scope with names.
 const PROFILE: &str = "profile";
-/// The claim with the user name.
 const PREFERRED_USERNAME: &str = "preferred_username";
 
-/// The terms under which an application gets tokens.
+/// The registration of an OIDC or OAuth 2 client.
 #[derive(Clone, Debug)]
 pub struct OidcClientSettings {
-    /// By which name the application introduces itself.
+    /// The client id.
     pub client_id: String,
-    /// How it proves that it is this application.
+    /// How the client authenticates.
     pub auth_method: ClientAuthMethod,
-    /// Whether it may use OpenID Connect, and not only OAuth 2.
+    /// Whether the client may use OpenID Connect in addition to OAuth 2.
     pub allows_openid: bool,
-    /// Where answers may go; ask [`RegisteredService::allows_redirect_uri`].
+    /// The registered redirect URIs. Check a URI with [`RegisteredService::allows_redirect_uri`].
     pub redirect_uris: RedirectUris,
-    /// The scopes that it may ask for; empty for all but [`OFFLINE_ACCESS`].
+    /// The permitted scopes. If empty, all except [`OFFLINE_ACCESS`] are permitted.
     pub scopes: Vec<String>,
-    /// The ways in which it may get tokens.
+    /// The permitted grant types.
     pub grants: Vec<AllowedGrant>,
-    /// Whether each use of a refresh token gives another one.
+    /// Whether each use of a refresh token issues a new one.
     pub rotates_refresh_tokens: bool,
-    /// How long its codes and tokens live.
+    /// Lifetimes that override the defaults.
     pub token_lifetimes: TokenLifetimes,
-    /// Where userinfo has the claims.
+    /// The layout of the userinfo response.
     pub userinfo_format: UserinfoFormat,
-    /// The kind of key that signs its `id_token`.
+    /// The kind of key that signs ID tokens.
     pub signing_key_kind: KeyKind,
-    /// By which name it knows people.
+    /// How the `sub` claim is produced.
     pub subject: SubjectType,
-    /// Whether people are asked before it learns anything about them.
+    /// Whether users must consent before claims are released.
     pub requires_consent: bool,
-    /// Others that may accept its tokens.
+    /// The resource servers that may accept the client's tokens.
     pub audiences: Vec<String>,
     /// Whether its access tokens are JWTs.
     pub has_jwt_access_tokens: bool,
-    /// The issuer in its tokens, in place of that of the cluster.
+    /// Overrides the cluster's issuer in this client's tokens.
     pub issuer: Option<String>,
-    /// The file that has the keys of [`ClientAuthMethod::PrivateKeyJwt`].
+    /// The JWKS file for [`ClientAuthMethod::PrivateKeyJwt`].
     pub(crate) key_file: Option<PublicKeyLocation>,
 }
 
-/// How an application proves who it is.
+/// How a client authenticates.
 #[derive(Clone, Debug)]
 pub enum ClientAuthMethod {
-    /// By one of these secrets, in the header or in the body. There are two during a rotation.
+    /// With one of these secrets, in the header or the body. There are two during a rotation.
     Secret(Vec<Secret>),
-    /// By a token that one of these keys has signed (`private_key_jwt`).
+    /// With a JWT signed by one of these keys.
     PrivateKeyJwt(Vec<Jwk>),
-    /// Not at all. It must use PKCE, and gets another refresh token each time.
+    /// The client does not authenticate. It must use PKCE, and its refresh tokens are rotated.
     Public,
 }
 
-/// A way to get tokens.
+/// An OAuth grant type that a client may be allowed to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedGrant {
-    /// With the code that the browser brings.
+    /// The authorization code grant.
     AuthorizationCode,
-    /// With a refresh token. Without this one it gets none.
+    /// The refresh token grant. Without it, the client receives no refresh tokens.
     RefreshToken,
-    /// For itself, without a person.
+    /// The client credentials grant, which involves no user.
     ClientCredentials,
-    /// For a device on which nobody can sign in.
+    /// The device authorization grant.
     DeviceCode,
 }
 
-/// Lifetimes in seconds, at least 1; `None` where those of the cluster apply.
+/// A client's token lifetimes in seconds, each at least 1. `None` means that the cluster's setting
+/// applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TokenLifetimes {
-    /// Of codes.
+    /// The lifetime of authorization codes.
     pub code: Option<u32>,
-    /// Of access tokens.
+    /// The lifetime of access tokens.
     pub access: Option<u32>,
-    /// Of refresh tokens.
+    /// The lifetime of refresh tokens.
     pub refresh: Option<u32>,
-    /// Of the codes that devices show.
+    /// The lifetime of device codes.
     pub device: Option<u32>,
-    /// Of every `id_token`.
+    /// The lifetime of ID tokens.
     pub id: Option<u32>,
 }
 
-/// Where answers may go.
+/// The redirect URIs that a client may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RedirectUris {
-    /// To these addresses only.
+    /// Exactly these URIs.
     Exact(Vec<String>),
-    /// To what `serviceId` covers at a host that it names, or at one of these domains that it contains. One that ends in a
-    /// colon is a scheme of the application's own.
+    /// URIs that match `serviceId`, if the pattern pins their host or the host is in one of these
+    /// domains. An entry that ends in a colon is a private-use scheme.
     Pattern(Vec<String>),
 }
 
-/// The name by which an application knows a person.
+/// How the `sub` claim is produced.
 #[derive(Clone, Debug)]
 pub enum SubjectType {
-    /// The user name that the definition makes.
+    /// The user name that the definition produces.
     Public,
-    /// A hash of the stable id of the account. It outlasts a change of name, and no other user ever gets it.
+    /// A hash of the account's stable id. It survives a rename, and is never reassigned.
     Stable,
-    /// A pseudonym, the same for all applications of a sector.
+    /// A pseudonym that is shared by all clients of a sector.
     Pairwise {
-        /// May be empty.
+        /// The sector identifier, which may be empty.
         sector: String,
-        /// Makes it.
+        /// The pseudonym generator.
         id: PersistentIdGenerator,
     },
 }
 
-/// The claims that come with a scope.
+/// The claims that a scope releases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScopeClaims {
-    /// `None` if they come with every request.
+    /// The scope, or `None` to release the claims with every request.
     pub scope: Option<String>,
-    /// Empty for all claims of a standard scope.
+    /// The claim names. If empty, the scope's standard claims are released.
     pub claims: Vec<String>,
-    /// The attributes of claims that have another name.
+    /// Maps claim names to attribute names, where they differ.
     pub attributes: Vec<(String, String)>,
 }
 
-/// What an application learns about a person.
+/// The claims about a user that a client receives.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UserClaims {
-    /// `sub`
+    /// The `sub` claim.
     pub subject: String,
-    /// The user name that the definition makes; `None` if the client gets a pseudonym.
+    /// The released user name, or `None` if the client gets a pseudonym.
     pub username: Option<String>,
-    /// All other claims about the person.
+    /// All other claims.
     pub claims: Claims,
 }
 
-/// The attributes behind the claims, and the scopes of this installation.
+/// Builds the claim and scope mappings from the configuration.
 pub fn claim_mapping(settings: &castor_config::OidcConfig) -> ClaimMapping {
     let (claims, scopes) = (settings.claims.iter(), settings.scopes.iter());
     let attributes =
@@ -170,7 +170,7 @@ pub fn claim_mapping(settings: &castor_config::OidcConfig) -> ClaimMapping {
 }
 
 impl OidcClientSettings {
-    /// Whether the client may have this scope.
+    /// Returns whether the client may be granted this scope.
     pub fn permits(&self, scope: &str) -> bool {
         let is_listed = self.scopes.iter().any(|listed| listed == scope);
         match scope {
@@ -180,7 +180,7 @@ impl OidcClientSettings {
         }
     }
 
-    /// Those of the requested scopes that the client may have.
+    /// Returns the requested scopes that the client may be granted.
     pub fn permitted_scopes(&self, requested: &[String]) -> Vec<String> {
         requested
             .iter()
@@ -189,8 +189,9 @@ impl OidcClientSettings {
             .collect()
     }
 
-    /// The audiences of an access token: the `requested` resources, or else those that were `granted`, or else all. `None` if
-    /// the client asks for more. A definition without audiences ignores resources.
+    /// Selects the audiences of an access token: the `requested` resources, or else the `granted`
+    /// ones, or else all. Returns `None` if the client requests more than it may. Resources are
+    /// ignored if the definition has no audiences.
     pub fn select_audiences(
         &self,
         granted: &[String],
@@ -207,29 +208,31 @@ impl OidcClientSettings {
             .then(|| requested.to_vec())
     }
 
-    /// Whether each scope brings its claims. Otherwise only `attributeReleasePolicy` decides, as in Apereo CAS.
+    /// Returns whether scopes release their claims. Otherwise only `attributeReleasePolicy`
+    /// applies, as in Apereo CAS.
     fn releases_by_scope(&self) -> bool {
         self.allows_openid && self.scopes.iter().any(|scope| scope != OPENID)
     }
 }
 
 impl RegisteredService {
-    /// The file that has the keys of the client; the code that reads files must pass them to [`Self::set_client_keys`].
+    /// Returns the location of the client's JWKS file. The caller must load it and pass the keys to
+    /// [`Self::set_client_keys`].
     pub fn jwks_location(&self) -> Option<&PublicKeyLocation> {
         self.oidc.as_ref()?.key_file.as_ref()
     }
 
-    /// Sets the keys by which the client proves who it is.
+    /// Sets the keys that verify the client's assertions.
     pub fn set_client_keys(&mut self, keys: Vec<Jwk>) {
         if let Some(client) = &mut self.oidc {
             Arc::make_mut(client).auth_method = ClientAuthMethod::PrivateKeyJwt(keys);
         }
     }
 
-    /// Whether an answer for the application may go to this address.
+    /// Returns whether an authorization response may be sent to `uri`.
     ///
-    /// *Security*: a pattern may cover more hosts than its author thought of, such as `app.edu.evil.org`. So the host must
-    /// stand in the pattern.
+    /// *Security*: a pattern may match unintended hosts, such as `app.edu.evil.org`, so the host or
+    /// its domain must appear literally in the pattern.
     pub fn allows_redirect_uri(&self, uri: &str) -> bool {
         match self.oidc.as_ref().map(|client| &client.redirect_uris) {
             None => false,
@@ -245,8 +248,8 @@ impl RegisteredService {
         }
     }
 
-    /// What the application learns about a person with these scopes; `None` if the definition cannot make a name for the
-    /// person. Treat that as a refusal.
+    /// Returns the claims that the client receives for these scopes. Returns `None` if no subject
+    /// can be produced, in which case the caller must deny access.
     pub fn release_claims(
         &self,
         user: &User,
@@ -285,7 +288,7 @@ impl RegisteredService {
         }
         let username = (!matches!(client.subject, SubjectType::Pairwise { .. }))
             .then(|| released.user.clone());
-        // Some applications take it for the account.
+        // Some clients use `preferred_username` as the account name.
         if let Some(name) = username.as_ref().filter(|_| scopes.contains(&PROFILE)) {
             claims
                 .entry(PREFERRED_USERNAME)
@@ -313,7 +316,8 @@ impl RegisteredService {
         })
     }
 
-    /// The claims that scopes bring. The definition may have its own for some; `with_usual` adds those of all others.
+    /// Collects claims from the definition's scope policies. `with_defaults` adds the default
+    /// claims of the scopes without such a policy.
     fn claims_for_scopes(
         &self,
         user: &User,
@@ -344,7 +348,8 @@ impl RegisteredService {
     }
 }
 
-/// `None` if the id is unknown: the name in its place would be another account at the client.
+/// Returns `None` if the account id is unknown. Falling back to the name would select a different
+/// account at the client.
 fn stable_subject(user: &User) -> Option<String> {
     const DIGITS: usize = 32;
     let hash = |text: &str| {
@@ -357,7 +362,7 @@ fn stable_subject(user: &User) -> Option<String> {
     match &user.login.account_id {
         AccountId::Known(id) => Some(hash(id)),
         AccountId::Unknown => None,
-        // A user name must not pass for the hash of another user's id.
+        // A user name must not collide with the hash of another user's id.
         AccountId::NotSupported
             if name.len() == DIGITS && name.bytes().all(|b| b.is_ascii_hexdigit()) =>
         {
@@ -367,7 +372,8 @@ fn stable_subject(user: &User) -> Option<String> {
     }
 }
 
-/// What the source of the account has asserted. For a user without a local account, that source is the IdP.
+/// Keeps only the attributes from the account's own source. For a user without a local account,
+/// that source is the IdP.
 fn account_attributes_only(user: &User) -> Cow<'_, User> {
     let without_hook = user.without_origin(AttributeOrigin::Hook);
     if user.login.upstream().is_some_and(|login| login.has_account) {
@@ -381,7 +387,8 @@ fn account_attributes_only(user: &User) -> Cow<'_, User> {
     }
 }
 
-/// Clients link accounts by user name and by verified addresses. Those claims must follow from the account's `own` claims.
+/// Takes the user name and the verification flags from `trusted`, the account's own claims, because
+/// clients link accounts by them.
 fn restrict_to_account(claims: &mut Claims, trusted: &Claims) {
     match trusted.get(PREFERRED_USERNAME) {
         Some(name) => claims.insert(PREFERRED_USERNAME.to_owned(), name.clone()),
@@ -402,7 +409,7 @@ fn restrict_to_account(claims: &mut Claims, trusted: &Claims) {
     }
 }
 
-/// Whether an IdP has sent this value. Castor does not know then whether it is verified.
+/// Returns whether an external IdP sent this value, in which case Castor cannot vouch for it.
 fn is_from_upstream(user: &User, value: &str) -> bool {
     let mut from_idp = user
         .attributes
@@ -427,7 +434,7 @@ impl ScopeClaims {
     }
 }
 
-/// Whether a plain address is at a host of this domain; see [`RedirectUris::Pattern`].
+/// Returns whether a URI's host is `domain` or a subdomain of it. See [`RedirectUris::Pattern`].
 fn is_in_domain(uri: &str, domain: &str) -> bool {
     if let Some(app_scheme) = domain.strip_suffix(':') {
         return uri

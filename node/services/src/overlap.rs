@@ -1,24 +1,21 @@
-//! Compares two definitions that cover the same URL: which one is wider, and whether a spelling is
-//! intended.
+//! Compares two definitions that match the same URL: which is broader, and whether a spelling is
+//! intentional.
 //!
-//! A URL can be spelled in several ways that lead to the same place: with the default port, or with
-//! percent-encoded letters. The sender of a request chooses the spelling, and must not choose the
-//! definition with it. It is different when the author of a definition wrote out such a spelling.
+//! Equivalent URLs can be spelled differently, for example with the default port or with
+//! percent-encoded letters. The sender chooses the spelling, and must not be able to select a
+//! definition with it, unless that definition contains the spelling literally.
 //!
-//! Patterns are not compared with each other, but tried on URLs that are similar to the one in
-//! question.
+//! Patterns are not compared symbolically. They are probed with variations of the URL.
 
 use super::definition::RegisteredService;
 use super::url::{authority_end, path_end};
 
-/// A name that no application has.
+/// A label that no real service uses.
 const PROBE_LABEL: &str = "castor-asks";
-/// Most labels of a host that are examined.
 const MAX_LABELS: usize = 8;
-/// Most parts of a URL whose spelling is examined.
 const MAX_SPANS: usize = 8;
 
-/// A definition and the URL that it covers.
+/// A definition and a URL that it matches.
 #[derive(Clone, Copy)]
 pub(super) struct UrlMatch<'a> {
     pub(super) service: &'a RegisteredService,
@@ -26,7 +23,7 @@ pub(super) struct UrlMatch<'a> {
 }
 
 impl UrlMatch<'_> {
-    /// Whether it also covers a similar URL that the other one does not.
+    /// Returns whether this definition matches a probe URL that the other does not.
     pub(super) fn is_wider_than(&self, other: &UrlMatch<'_>) -> bool {
         let ours = probe_urls(self.url);
         let mut pairs = ours.iter().zip(probe_urls(other.url));
@@ -35,8 +32,8 @@ impl UrlMatch<'_> {
         })
     }
 
-    /// The URL in its plain spelling, except for the parts whose other spelling this definition writes
-    /// out; `None` when there are none.
+    /// Normalizes the URL, except for the spans whose spelling the definition contains literally.
+    /// Returns `None` if there are no such spans.
     pub(super) fn partly_normalized(&self) -> Option<String> {
         if self.service.is_literal() {
             return Some(self.url.to_owned());
@@ -46,7 +43,7 @@ impl UrlMatch<'_> {
             return None;
         }
         let (mut url, mut has_literal_span) = (self.url.to_owned(), false);
-        // From the end, so that the positions of earlier parts stay valid.
+        // Go backward, so that earlier offsets stay valid.
         for span in spans.iter().rev() {
             let mut probe_url = self.url.to_owned();
             probe_url.replace_range(span.start..span.end, &span.probe);
@@ -60,7 +57,7 @@ impl UrlMatch<'_> {
     }
 }
 
-/// Whether two definitions differ only in the URLs that they cover and in their appearance.
+/// Returns whether two definitions differ only in the URLs that they match and in cosmetic fields.
 pub(super) fn have_same_rules(first: &RegisteredService, second: &RegisteredService) -> bool {
     const IGNORED_KEYS: [&str; 10] = [
         "@class",
@@ -84,8 +81,8 @@ pub(super) fn have_same_rules(first: &RegisteredService, second: &RegisteredServ
     rules(first) == rules(second)
 }
 
-/// URLs similar to this one: on other hosts, from the most similar to the least, and with other paths on
-/// the same host. For two spellings of a URL, the order is the same.
+/// Returns variations of a URL: on increasingly different hosts, and then with other paths on the
+/// same host. Two spellings of a URL yield corresponding lists.
 fn probe_urls(url: &str) -> Vec<String> {
     let after_scheme = url.find("://").map_or(0, |offset| offset + 3);
     let (scheme, rest) = url.split_at(after_scheme);
@@ -124,13 +121,13 @@ fn port_suffix(authority: &str) -> &str {
     }
 }
 
-/// A part of a URL that has another spelling.
+/// A span of a URL that normalization would change.
 struct UnnormalizedSpan {
     start: usize,
     end: usize,
-    /// Another text in the same kind of spelling.
+    /// A different value in the same notation, to test whether a pattern requires this one.
     probe: String,
-    /// The part as servers read it; `None` where that would change how the path is divided.
+    /// `None` if decoding would change the structure of the path.
     normalized: Option<String>,
 }
 
@@ -178,14 +175,14 @@ fn unnormalized_spans(url: &str) -> Vec<UnnormalizedSpan> {
     spans
 }
 
-/// The length of the percent-encoded bytes at the beginning of a text.
+/// Returns the length of the percent escapes at the start of `text`.
 fn encoded_len(text: &str) -> usize {
     let triples = text.as_bytes().chunks_exact(3);
     let is_encoded = |triple: &&[u8]| matches!(triple, [b'%', a, b] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit());
     triples.take_while(is_encoded).count() * 3
 }
 
-/// Different percent-encoded bytes of the same length: the last digit is one higher.
+/// Returns different escapes of the same length, by incrementing the last digit.
 fn alter_escapes(run: &str) -> String {
     let mut other = run.to_owned();
     let digit = other.pop().and_then(|digit| digit.to_digit(16));

@@ -1,5 +1,4 @@
-//! Decides whether an existing session is enough for an application, or the person must sign in
-//! again.
+//! Decides whether a service accepts an existing SSO session or requires a new login.
 
 use castor_proto::ids::WallMs;
 use castor_user::User;
@@ -7,39 +6,39 @@ use castor_user::User;
 use super::pattern::Pattern;
 use super::rules::{AttributeCondition, Truth};
 
-/// Facts about a session.
+/// The properties of a session that the policy can test.
 #[derive(Debug, Clone, Copy)]
 pub struct SessionFacts<'a> {
-    /// The person whose session it is.
+    /// The session's user.
     pub principal: &'a User,
     /// When the credentials were accepted.
     pub authenticated_at: WallMs,
-    /// When it was used last.
+    /// When the session was last used.
     pub last_used: WallMs,
-    /// The present time.
+    /// The current time.
     pub now: WallMs,
 }
 
-/// Which sessions are enough.
+/// Which SSO sessions a service accepts.
 #[derive(Debug, Clone, Default)]
 pub enum SsoParticipation {
-    /// Every one.
+    /// All sessions.
     #[default]
     Always,
-    /// None.
+    /// No session.
     Never,
-    /// Those whose credentials were checked no longer ago than this, in milliseconds.
+    /// Sessions whose login was less than this many milliseconds ago.
     MaxLoginAge(u64),
-    /// Those that were used no longer ago than this, in milliseconds.
+    /// Sessions that were last used less than this many milliseconds ago.
     MaxIdleTime(u64),
-    /// Those of people whose attributes match.
+    /// Sessions of users with matching attributes.
     Attributes {
         /// Whether all must match, or one is enough.
         require_all: bool,
-        /// Name and patterns, of which one must match a part of a value.
+        /// Attribute names, each with alternative patterns to search for in its values.
         rules: Vec<(String, Vec<Pattern>)>,
     },
-    /// Those that all of these accept.
+    /// Sessions that all of these policies accept.
     All(Vec<SsoParticipation>),
 }
 
@@ -59,7 +58,7 @@ impl SsoParticipation {
         }
     }
 
-    /// Whether this session is enough.
+    /// Returns whether the service accepts this session.
     pub fn accepts(&self, session: &SessionFacts<'_>) -> bool {
         match self {
             Self::Always => true,

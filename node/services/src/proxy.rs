@@ -1,32 +1,31 @@
-//! Decides whether an application may obtain proxy tickets, and to which URL its proxy-granting
-//! ticket may go.
+//! Decides whether a service may obtain proxy tickets, and at which callback URLs it may receive a
+//! PGT.
 
 use super::pattern::Pattern;
 
-/// An application's right to proxy.
+/// The `proxyPolicy` of a definition.
 #[derive(Debug, Clone, Default)]
 pub enum ProxyPolicy {
-    /// It has none.
+    /// The service may not proxy.
     #[default]
     Refuse,
-    /// For callback URLs that contain a match of the pattern, in upper or lower case.
+    /// Allows callback URLs in which the pattern is found, ignoring case.
     Pattern(Pattern),
-    /// Only for this callback URL, byte by byte.
+    /// Allows exactly this callback URL.
     Exact(String),
 }
 
 impl ProxyPolicy {
-    /// Whether the application may proxy at all.
+    /// Returns whether the service may proxy at all.
     pub fn may_proxy(&self) -> bool {
         !matches!(self, Self::Refuse)
     }
 
-    /// Whether a proxy-granting ticket may be sent to a callback URL. A pattern that cannot be
-    /// decided within its limits allows nothing.
+    /// Returns whether a PGT may be sent to a callback URL. An undecidable match is a refusal.
     ///
     /// # Security
-    /// Says what the definition's author allowed and nothing of where the URL leads: TLS, redirects
-    /// and private addresses are the caller's to check.
+    /// Only the text of the URL is checked. The caller must check TLS, redirects and private
+    /// addresses.
     pub fn allows(&self, callback_url: &str) -> bool {
         match self {
             Self::Refuse => false,
@@ -35,7 +34,7 @@ impl ProxyPolicy {
         }
     }
 
-    /// Whether it allows a callback URL and names its host.
+    /// Returns whether the policy allows a callback URL and spells out its host.
     pub fn pins_host(&self, callback_url: &str) -> bool {
         self.allows(callback_url)
             && match self {

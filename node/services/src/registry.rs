@@ -1,17 +1,16 @@
-//! The registered services in force.
+//! The service registry, and lookups in it.
 //!
-//! Readers take a snapshot without waiting; a reload replaces the whole set at once. Services are
-//! tried in ascending order of `evaluationOrder`, then name in one case, then pattern, then id, and
-//! the first that covers the URL counts. An [`LiteralIndex`] leaves out those that cannot cover it. When a
-//! pattern cannot be decided within its limits, the answer is "not registered", because the next
-//! definition may be less strict. For the same reason, definitions that are refused or skipped keep
-//! their place, and no later definition gets the URLs that they cover.
+//! Readers take a snapshot without blocking, and a reload replaces the snapshot atomically.
+//! Definitions are tried in order of `evaluationOrder`, lowercase name, pattern and id, and the
+//! first match wins. The [`LiteralIndex`] skips those that cannot match. If a match is undecidable,
+//! the lookup fails, because the next definition may be less strict. For the same reason, rejected
+//! and skipped definitions keep their position and block their URLs.
 //!
-//! The same rules find the definition for a SAML 2 service provider by its entity id, among those for
-//! service providers. Entity ids are compared as they are: they have one spelling.
+//! SAML 2 SPs are looked up by entity id in the same way, among the SAML definitions. Entity ids
+//! are not normalized.
 //!
-//! Clients of OpenID Connect and OAuth 2 say who they are, so their definitions are found by the client id. The pattern then
-//! judges only the redirect URI.
+//! OIDC and OAuth 2 clients are looked up by client id. Their pattern only validates the redirect
+//! URI.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -30,10 +29,10 @@ use super::overlap::{self, UrlMatch};
 use super::service_url::ServiceUrl;
 use super::url::strip_jsessionid;
 
-/// Most patterns with backtracking that are tried for one URL: this limits the time.
+/// Bounds the time that one lookup can take.
 const MAX_BACKTRACKING_PATTERNS: usize = 256;
 
-/// An unchanging set of services, sorted.
+/// An immutable set of services in evaluation order.
 #[derive(Debug, Default)]
 pub struct RegistrySnapshot {
     ordered: Vec<Arc<RegisteredService>>,
@@ -49,65 +48,64 @@ pub struct RegistrySnapshot {
 /// Why no definition applies to a URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceLookupError {
-    /// No definition covers it.
+    /// No definition matches.
     #[error("no service definition matches")]
     NotRegistered,
-    /// It cannot be decided.
+    /// The pattern of this definition could not be evaluated.
     #[error(
         "the serviceId of definition {0} cannot be evaluated for it within the matching limits"
     )]
     Undecidable(i64),
-    /// Too many patterns would have to be tried.
+    /// Too many backtracking patterns would have to be tried.
     #[error(
         "more than {MAX_BACKTRACKING_PATTERNS} patterns with look-around or the like would have to be tried"
     )]
     TooManyPatterns,
-    /// A definition that is not in force for this protocol covers it.
+    /// A skipped definition matches, and the next match is broader.
     #[error(
         "definition {skipped} matches but is not active, and the next match, {wider}, is broader: \
          repair or remove {skipped}, or add an equally specific definition"
     )]
     BlockedBySkipped {
-        /// The definition that is not in force.
+        /// The id of the skipped definition.
         skipped: i64,
-        /// The definition that would apply otherwise.
+        /// The id of the broader definition.
         wider: i64,
     },
-    /// The definition that covers it is not in force for this protocol.
+    /// Only a skipped definition matches.
     #[error(
         "definition {0} matches but is not active: it is invalid or for another protocol; run \
          `castor services check`"
     )]
     Skipped(i64),
-    /// The definition that covers it is for several hosts, and the URLs of a broken definition are
-    /// unknown.
+    /// The matching definition is for several hosts, and is disabled while the URLs of a broken
+    /// definition are unknown.
     #[error(
         "definition {0} matches more than one host or entity id, and such definitions are \
          disabled, because a file in services.folder cannot be read and may be stricter: repair \
          or remove that file"
     )]
     MultiHostDisabled(i64),
-    /// Written as servers read it, the URL belongs to another definition.
+    /// The URL and its normalized form match different definitions.
     #[error(
         "definition {found} matches the URL as written, but definition {other} matches its \
          normalized form: host in lower case, no default port, path decoded, slashes instead of \
          backslashes, no empty segments"
     )]
     AmbiguousUrl {
-        /// The definition for this spelling.
+        /// The definition that matches the URL as written.
         found: i64,
-        /// The definition for the other spelling.
+        /// The definition that matches the normalized URL.
         other: i64,
     },
 }
 
 impl RegistrySnapshot {
-    /// Sorts services. The loader guarantees that ids are unique.
+    /// Sorts and indexes services. The loader guarantees that ids are unique.
     pub fn new(services: Vec<RegisteredService>) -> Self {
         Self::from_shared(services.into_iter().map(Arc::new).collect())
     }
 
-    /// The same for services that others have as well.
     pub(super) fn from_shared(mut ordered: Vec<Arc<RegisteredService>>) -> Self {
         ordered.sort_by_cached_key(|service| {
             (
@@ -119,7 +117,7 @@ impl RegistrySnapshot {
         });
         let mut by_id: HashMap<i64, Arc<RegisteredService>> = HashMap::new();
         for service in &ordered {
-            // An id that is used twice belongs to the definition that is in force.
+            // A duplicate id belongs to the valid definition.
             let entry = by_id
                 .entry(service.id)
                 .or_insert_with(|| Arc::clone(service));
@@ -148,25 +146,25 @@ impl RegistrySnapshot {
         }
     }
 
-    /// Remembers which definitions come from files.
+    /// Records which file each definition comes from.
     #[must_use]
     pub fn with_files(mut self, files: HashMap<i64, PathBuf>) -> Self {
         self.files = Arc::new(files);
         self
     }
 
-    /// The file that has the definition with this id; `None` if the cluster keeps it itself.
+    /// Returns the file of a definition, or `None` if it is stored in the cluster.
     pub fn source_file(&self, id: i64) -> Option<&Path> {
         self.files.get(&id).map(PathBuf::as_path)
     }
 
-    /// The same set with this definition instead of the one that has its id.
+    /// Returns a copy in which `draft` is added, or replaces the definition with its id.
     #[must_use]
     pub fn with_definition(&self, draft: Arc<RegisteredService>) -> Self {
         self.rebuild(draft.id, Some(draft))
     }
 
-    /// The same set without the definition that has this id.
+    /// Returns a copy without the definition that has this id.
     #[must_use]
     pub fn without_definition(&self, id: i64) -> Self {
         self.rebuild(id, None)
@@ -182,8 +180,8 @@ impl RegistrySnapshot {
         }
     }
 
-    /// Switches off all definitions for more than one host, because there are definitions whose URLs
-    /// are unknown.
+    /// Records that the URLs of some definition are unknown, which disables all definitions for
+    /// more than one host.
     #[must_use]
     pub fn with_unknown_urls(mut self) -> Self {
         self.has_unknown_urls = true;
@@ -198,29 +196,29 @@ impl RegistrySnapshot {
         });
     }
 
-    /// The services in the order in which they are tried.
+    /// Iterates over the services in evaluation order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<RegisteredService>> {
         self.ordered.iter()
     }
 
-    /// The number of services.
+    /// Returns the number of services, including placeholders.
     pub fn len(&self) -> usize {
         self.ordered.len()
     }
 
-    /// Whether there are no services.
+    /// Returns whether there are no services.
     pub fn is_empty(&self) -> bool {
         self.ordered.is_empty()
     }
 
-    /// The number of definitions in force.
+    /// Returns the number of valid definitions.
     pub fn valid_count(&self) -> usize {
         let is_valid =
             |service: &&Arc<RegisteredService>| service.status == DefinitionStatus::Valid;
         self.ordered.iter().filter(is_valid).count()
     }
 
-    /// The first service that covers a URL, and how many were tried.
+    /// Finds the first service that matches a URL, and counts the definitions tried.
     pub fn search(&self, url: &str) -> ServiceSearch<'_> {
         let mut tried = 0;
         let result = self.lookup(url, ServiceProtocol::Cas, &[], &mut tried);
@@ -237,8 +235,8 @@ impl RegistrySnapshot {
         }
     }
 
-    /// Decides for a URL, or for an entity id when it is `asked` for SAML 2. Definitions with an id in `except` do not
-    /// count.
+    /// Looks up a URL, or an entity id for SAML 2. Valid definitions whose id is in `excluded` are
+    /// ignored.
     fn lookup(
         &self,
         name: &str,
@@ -277,7 +275,7 @@ impl RegistrySnapshot {
             }))
     }
 
-    /// Whether the first service that covers a URL may serve it.
+    /// Checks that no skipped or broken definition blocks the first match.
     fn check_match<'s>(
         &self,
         service: &'s Arc<RegisteredService>,
@@ -303,15 +301,15 @@ impl RegistrySnapshot {
         Ok(service)
     }
 
-    /// The definition for a URL without `;jsessionid`. `plain` is the URL as servers read it, when that
-    /// differs.
+    /// Finds the definition for a URL without `;jsessionid`. `normalized` is its normalized form,
+    /// if that differs.
     ///
-    /// *Security*: the sender of a request chooses the spelling of the URL. When the spelling would
-    /// decide which definition applies, none does, unless the definition itself contains this spelling
-    /// and is the narrower one or has the same rules.
+    /// *Security*: the sender chooses how a URL is spelled. If the two forms match different
+    /// definitions, the lookup fails. The exception is a definition that contains this spelling
+    /// literally, and is either narrower or has the same rules.
     ///
     /// # Errors
-    /// Why no definition applies.
+    /// Fails if no definition applies.
     pub fn definition_for(
         &self,
         url: &str,
@@ -330,7 +328,7 @@ impl RegistrySnapshot {
             found: found.id,
             other: other.id,
         };
-        // Plain, except for what the definition itself spells differently.
+        // Normalize the URL, except for the parts that the definition itself spells this way.
         let respelled = raw_match.partly_normalized();
         let is_found = |other: &Arc<RegisteredService>| Arc::ptr_eq(other, found);
         if let Some(respelled) = &respelled {
@@ -340,7 +338,7 @@ impl RegistrySnapshot {
                 Err(error) => return Err(error),
             }
         }
-        // A definition may cover one spelling only; then there is no other one to compare.
+        // If no definition matches the normalized URL, there is no conflict.
         let other = match lookup(normalized) {
             Ok(other) if !is_found(other) => other,
             Ok(_) | Err(ServiceLookupError::NotRegistered) => return Ok(found),
@@ -359,10 +357,10 @@ impl RegistrySnapshot {
         Err(conflict(other))
     }
 
-    /// The definition for a service provider; see [`ServiceRegistry::service_provider`].
+    /// Finds the definition for an SP. See [`ServiceRegistry::service_provider`].
     ///
     /// # Errors
-    /// Why no definition applies.
+    /// Fails if no definition applies.
     pub fn service_provider(
         &self,
         entity_id: &str,
@@ -371,7 +369,7 @@ impl RegistrySnapshot {
         self.lookup(entity_id, ServiceProtocol::Saml, excluded, &mut 0)
     }
 
-    /// The definition for a client; see [`ServiceRegistry::client`].
+    /// Finds the definition for a client. See [`ServiceRegistry::client`].
     pub fn client(&self, client_id: &str) -> Option<&Arc<RegisteredService>> {
         self.by_client.get(client_id)
     }
@@ -380,17 +378,17 @@ impl RegistrySnapshot {
 /// The result of a search.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceSearch<'s> {
-    /// The service.
+    /// The matching service.
     pub found: Option<&'s Arc<RegisteredService>>,
     /// The number of definitions that were compared with the URL.
     pub tried: usize,
 }
 
-/// The set in force; cheap to read, replaced as a whole.
+/// Holds the current snapshot, which is cheap to read and replaced atomically.
 #[derive(Debug, Default)]
 pub struct ServiceRegistry {
     current: ArcSwap<RegistrySnapshot>,
-    /// What somebody is about to add.
+    /// The definitions that are about to be added.
     pub reservations: IdentityReservations,
     /// When services were disabled or deleted.
     pub generations: ServiceGenerations,
@@ -398,7 +396,7 @@ pub struct ServiceRegistry {
 }
 
 impl ServiceRegistry {
-    /// A registry with a first set.
+    /// Creates a registry with an initial snapshot.
     pub fn new(snapshot: RegistrySnapshot) -> Self {
         Self {
             current: ArcSwap::from_pointee(snapshot),
@@ -408,35 +406,36 @@ impl ServiceRegistry {
         }
     }
 
-    /// Tells when another set is in force.
+    /// Returns a receiver that is notified when the snapshot is replaced.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Puts another set in force; readers of the old one continue with it.
+    /// Installs a new snapshot. Existing readers keep the old one.
     pub fn replace(&self, snapshot: RegistrySnapshot) {
         let snapshot = Arc::new(snapshot);
         self.current.store(Arc::clone(&snapshot));
-        // Afterwards, so that no request gets a token from the old set after the noted time.
+        // End generations after the swap, so that the old snapshot issues no token after the
+        // recorded time.
         snapshot.with_view(|definitions| self.generations.observe(definitions));
         self.changed.send_replace(());
     }
 
-    /// Notes from now on when a service is disabled or deleted. `now` gives the ticket time.
+    /// Starts recording when services are disabled or deleted. `now` returns the ticket time.
     pub fn watch_generations(&self, now: impl Fn() -> WallMs + Send + 'static) {
         self.snapshot()
             .with_view(|definitions| self.generations.start(Box::new(now), definitions));
     }
 
-    /// The set in force.
+    /// Returns the current snapshot.
     pub fn snapshot(&self) -> Arc<RegistrySnapshot> {
         self.current.load_full()
     }
 
-    /// The definition for a URL; see [`RegistrySnapshot::definition_for`].
+    /// Finds the definition for a URL. See [`RegistrySnapshot::definition_for`].
     ///
     /// # Errors
-    /// Why no definition applies.
+    /// Fails if no definition applies.
     pub fn definition_for(
         &self,
         url: &str,
@@ -445,7 +444,8 @@ impl ServiceRegistry {
         self.current.load().definition_for(url, normalized).cloned()
     }
 
-    /// The definition for the URL of a CAS service. Logs why a URL is refused that some definition covers.
+    /// Finds the definition for a CAS service URL. Logs the reason for a failure, unless the URL is
+    /// simply not registered.
     pub fn cas_service(&self, url: &ServiceUrl) -> Option<Arc<RegisteredService>> {
         match self.definition_for(&url.matchable(), url.normalized().as_deref()) {
             Ok(service) => Some(service),
@@ -457,17 +457,17 @@ impl ServiceRegistry {
         }
     }
 
-    /// The definition for a SAML 2 service provider with this entity id. It may be disabled, expired or refused, as for a
-    /// URL: ask [`RegisteredService::access`].
+    /// Finds the definition for a SAML 2 SP. It may be disabled, expired or rejected, so check
+    /// [`RegisteredService::access`].
     ///
-    /// `without` has the ids of definitions whose metadata does not contain the entity: the next one counts then, as in
-    /// Apereo CAS. So several federations can each have a definition for all their providers.
+    /// `excluded` lists the definitions whose metadata lacks the entity. As in Apereo CAS, the next
+    /// match then applies, so several federations can each have a catch-all definition.
     ///
-    /// *Security*: a definition may be in `without` only after all its metadata was read. Otherwise a source that is out of
-    /// reach would hand its providers to a definition that may be less strict.
+    /// *Security*: exclude a definition only after all of its metadata has been read. Otherwise an
+    /// unreachable source would hand its SPs to a definition that may be less strict.
     ///
     /// # Errors
-    /// Why no definition applies.
+    /// Fails if no definition applies.
     pub fn service_provider(
         &self,
         entity_id: &str,
@@ -477,21 +477,20 @@ impl ServiceRegistry {
         snapshot.service_provider(entity_id, excluded).cloned()
     }
 
-    /// The definition for the client of OpenID Connect or OAuth 2 with this id. It may be disabled, expired or refused: ask
-    /// [`RegisteredService::allows_request`] or [`RegisteredService::access`], and [`RegisteredService::allows_redirect_uri`] about
-    /// its address.
+    /// Finds the definition for an OIDC or OAuth 2 client. It may be disabled, expired or rejected,
+    /// so check [`RegisteredService::allows_request`] or [`RegisteredService::access`], as well as
+    /// [`RegisteredService::allows_redirect_uri`].
     pub fn client(&self, client_id: &str) -> Option<Arc<RegisteredService>> {
         self.current.load().client(client_id).cloned()
     }
 
-    /// The service that covers a URL, which must already be without `;jsessionid`.
+    /// Finds the service that matches a URL. The caller must strip `;jsessionid` first.
     pub fn find(&self, url: &str) -> Option<Arc<RegisteredService>> {
         self.current.load().search(url).found.cloned()
     }
 
-    /// The definition under which an application got its ticket. This is usually the one that covers
-    /// its URL. When definitions have changed meanwhile, or the URL contains a session, the key
-    /// decides.
+    /// Finds the definition under which a visited service got its ticket. It usually still matches
+    /// the URL. If not, for example after a reload, it is found by `key`.
     pub fn find_visited(
         &self,
         key: ServiceKey,
@@ -509,7 +508,7 @@ impl ServiceRegistry {
             })
     }
 
-    /// The service with an id.
+    /// Finds a service by its id.
     pub fn by_id(&self, id: i64) -> Option<Arc<RegisteredService>> {
         self.current.load().by_id.get(&id).cloned()
     }

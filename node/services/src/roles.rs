@@ -1,4 +1,4 @@
-//! The roles of operators. The console, the commands and the help desk all ask here.
+//! Determines a user's operator roles, for the console, the commands and the help desk.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use castor_user::{AttributeOrigin, User};
 
 use super::rules::{AttributeCondition, Truth, is_listed};
 
-/// Which lists of `[console]` have a user.
+/// Whether a user is in each role list of `[console]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperatorRoles {
     /// `console.admins`
@@ -19,7 +19,8 @@ pub struct OperatorRoles {
 }
 
 impl OperatorRoles {
-    /// The roles of a user. Attributes from an IdP count only with `grants_rights`, and those of the login hook never.
+    /// Evaluates a user's roles. Attributes from an external IdP apply only with `grants_rights`,
+    /// and those from the login hook never do.
     pub fn for_user(user: &User, config: &Config) -> Self {
         let without_hook = user.without_origin(AttributeOrigin::Hook);
         let user = without_untrusted_attributes(&without_hook, config);
@@ -35,13 +36,14 @@ impl OperatorRoles {
         }
     }
 
-    /// Whether the user may see or change more than the help desk.
+    /// Returns whether the user has more privileges than the help desk.
     pub fn exceeds_help_desk(self) -> Truth {
         self.admin.max(self.viewer)
     }
 }
 
-/// The entries of `console.admins` and `console.viewers` that may hold because of what the IdP sent, as attribute and value.
+/// Returns the `attribute=value` entries of `console.admins` and `console.viewers` that may match
+/// because of an external IdP's attributes.
 pub fn find_upstream_roles(user: &User, config: &Config) -> Vec<(String, String)> {
     let Some(user) = without_untrusted_attributes(user, config) else {
         return Vec::new();
@@ -68,7 +70,8 @@ pub fn find_upstream_roles(user: &User, config: &Config) -> Vec<(String, String)
     granted.collect()
 }
 
-/// The user without what an IdP cannot vouch for; `None` if that is everything, or the IdP is gone.
+/// Removes the attributes from an IdP that may not grant roles. Returns `None` if the user is known
+/// only to such an IdP, or the IdP is no longer configured.
 fn without_untrusted_attributes<'u>(user: &'u User, config: &Config) -> Option<Cow<'u, User>> {
     let Some(login) = user.login.upstream() else {
         return Some(Cow::Borrowed(user));

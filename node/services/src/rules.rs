@@ -14,9 +14,9 @@ use super::pattern::Pattern;
 
 /// The attribute under which access rules see the login method, as in Apereo CAS.
 const CREDENTIAL_TYPE: &str = "credentialType";
-/// Hexadecimal digits of the digest of a condition. `+` or `-` follows it in the stored results.
+/// The length of a condition's digest in hex digits. In the stored results, `+` or `-` follows it.
 const DIGEST_LEN: usize = 12;
-/// Most results that one session stores. Further conditions are unknown.
+/// Conditions beyond this limit evaluate to unknown.
 const MAX_STORED_RESULTS: usize = 1_000;
 
 /// The result of a condition, in Kleene's three-valued logic.
@@ -24,7 +24,7 @@ const MAX_STORED_RESULTS: usize = 1_000;
 pub enum Truth {
     /// It does not hold.
     False,
-    /// Values are missing, or a pattern is too hard to decide.
+    /// Values are missing, or a match is undecidable.
     Unknown,
     /// It holds.
     True,
@@ -48,12 +48,12 @@ impl Truth {
         best
     }
 
-    /// Whether it certainly holds. Use this for a rule that permits.
+    /// Returns whether the condition certainly holds. Use this for rules that grant something.
     pub fn is_certain(self) -> bool {
         self == Self::True
     }
 
-    /// Whether it may hold. Use this for a rule that restricts.
+    /// Returns whether the condition may hold. Use this for rules that restrict something.
     pub fn is_possible(self) -> bool {
         self != Self::False
     }
@@ -86,14 +86,13 @@ pub struct AttributeCondition<'a> {
 
 #[derive(Clone, Copy, Debug)]
 enum ValueTest<'a> {
-    /// The name of the attribute may be in any case.
+    /// The attribute name is compared case-insensitively.
     Matches(&'a Pattern),
-    /// The name must be exact too.
+    /// The attribute name must also match exactly.
     Equals(&'a str),
 }
 
 impl<'a> AttributeCondition<'a> {
-    /// A value matches a pattern.
     pub(crate) fn matches(attribute: &'a str, pattern: &'a Pattern) -> Self {
         Self {
             attribute,
@@ -101,7 +100,7 @@ impl<'a> AttributeCondition<'a> {
         }
     }
 
-    /// The condition of `attribute=value` in a list of users.
+    /// Returns the condition of an `attribute=value` entry in a user list.
     pub fn from_entry(entry: &'a UserSelector) -> Option<Self> {
         match entry {
             UserSelector::Name(_) => None,
@@ -112,12 +111,12 @@ impl<'a> AttributeCondition<'a> {
         }
     }
 
-    /// The attribute that it reads.
+    /// Returns the name of the attribute tested.
     pub fn attribute(self) -> &'a str {
         self.attribute
     }
 
-    /// Whether it holds for a user.
+    /// Evaluates the condition for a user.
     pub fn evaluate(self, user: &User) -> Truth {
         let name_matches = |name: &str| match self.test {
             ValueTest::Matches(_) => name.eq_ignore_ascii_case(self.attribute),
@@ -137,7 +136,8 @@ impl<'a> AttributeCondition<'a> {
         }
     }
 
-    /// The same for access and SSO participation rules, which also see the login method.
+    /// Like `evaluate`, but also exposes the login method. Used by access and SSO participation
+    /// rules.
     pub(crate) fn evaluate_with_method(self, user: &User) -> Truth {
         if !self.attribute.eq_ignore_ascii_case(CREDENTIAL_TYPE) {
             return self.evaluate(user);
@@ -179,7 +179,7 @@ impl<'a> AttributeCondition<'a> {
     }
 }
 
-/// Whether a list of user names and `attribute=value` entries has this user.
+/// Returns whether a list of user names and `attribute=value` entries includes the user.
 pub fn is_listed(list: &[UserSelector], user: &User) -> Truth {
     Truth::any(list.iter().map(|entry| {
         match entry {
@@ -190,7 +190,7 @@ pub fn is_listed(list: &[UserSelector], user: &User) -> Truth {
     }))
 }
 
-/// Whether a name in the configuration is that of a user.
+/// Compares a configured name with the user's name.
 fn has_name(user: &User, listed: &str) -> Truth {
     let name = user.name.as_str();
     if listed == name || to_nfc(listed) == name {
@@ -202,14 +202,15 @@ fn has_name(user: &User, listed: &str) -> Truth {
         .upstream()
         .is_some_and(|login| !login.has_account)
     {
-        // The IdP may have another user with the listed form. An account source cannot.
+        // An external IdP may have a different user with the listed spelling. An account source
+        // cannot.
         Truth::Unknown
     } else {
         Truth::True
     }
 }
 
-/// The same for a list in which `*` means everybody.
+/// Like `is_listed`, but `*` matches all users.
 pub fn is_listed_or_wildcard(list: &[UserSelector], user: &User) -> Truth {
     let has_wildcard = list
         .iter()
@@ -221,7 +222,7 @@ pub fn is_listed_or_wildcard(list: &[UserSelector], user: &User) -> Truth {
     }
 }
 
-/// The conditions in the settings.
+/// Returns all conditions in the configuration.
 pub fn configured_conditions(config: &Config) -> impl Iterator<Item = AttributeCondition<'_>> {
     let console = &config.console;
     let lists = [
@@ -237,7 +238,8 @@ pub fn configured_conditions(config: &Config) -> impl Iterator<Item = AttributeC
         .filter_map(AttributeCondition::from_entry)
 }
 
-/// Removes the largest attributes until the rest fits into a session, and stores what `conditions` say about them.
+/// Removes the largest attributes until the rest fit in a session, and stores the results of the
+/// `conditions` that test them.
 pub fn fit_into_session<'a>(
     user: &mut User,
     conditions: impl Iterator<Item = AttributeCondition<'a>>,

@@ -1,8 +1,7 @@
-//! What a definition says about a SAML 2 service provider: where its metadata is, what is signed and encrypted for it, and how
-//! names are written for it.
+//! The settings of a SAML 2 SP: its metadata source, signing, encryption, and name formats.
 //!
-//! Plain data. Nothing here reads files, calls anybody or writes XML. Most fields have the name and the meaning that they have in
-//! Apereo CAS; [`definition`](super::definition) reads them.
+//! These are plain data types without I/O. Most fields have the same meaning as in Apereo CAS, and
+//! are parsed in [`definition`](super::definition).
 
 use std::fmt;
 use std::path::PathBuf;
@@ -17,36 +16,36 @@ use jiff::SignedDuration;
 use super::attribute_names::{TARGETED_ID, friendly_name_for_urn};
 use super::pattern::Pattern;
 
-/// The terms under which a service provider is served.
+/// The SAML settings of a service definition.
 #[derive(Debug, Clone)]
 pub struct SpSettings {
     /// Where its metadata comes from, and which metadata is trusted.
     pub metadata: SpMetadataSettings,
-    /// What is signed for it, and how.
+    /// What is signed, and how.
     pub signing: SpSigningSettings,
-    /// How assertions are encrypted for it.
+    /// How assertions are encrypted.
     pub encryption: SpEncryptionSettings,
-    /// How the person is named in the assertion.
+    /// The form of the subject's `NameID`.
     pub name_id: NameIdSettings,
-    /// How attributes are written.
+    /// How attributes are encoded.
     pub attributes: AttributeFormats,
-    /// How a logout that it began is answered.
+    /// How Castor responds to an SP-initiated logout.
     pub logout: SpLogoutSettings,
-    /// The `AuthnContextClassRef` of every assertion; `None` where the sign-in decides. If it stands for a second factor, the
-    /// definition also demands one.
+    /// A fixed `AuthnContextClassRef`, or `None` to derive it from the login. If it implies a
+    /// second factor, the definition also requires one.
     pub context_class: Option<String>,
-    /// Audiences of its assertions besides its own entity id.
+    /// Audiences in addition to the SP's entity id.
     pub audiences: Vec<String>,
-    /// The issuer, in place of the entity id of the cluster.
+    /// Overrides the cluster's entity id as the issuer.
     pub issuer: Option<String>,
-    /// By how many seconds its clock may be wrong.
+    /// The allowed clock skew.
     pub skew_secs: u32,
-    /// What an answer does not contain.
+    /// The fields that are left out of responses.
     pub omitted: OmittedFields,
 }
 
 impl SpSettings {
-    /// By how much the clock of the provider may be wrong.
+    /// Returns the allowed clock skew.
     pub fn skew(&self) -> SignedDuration {
         SignedDuration::from_secs(self.skew_secs.into())
     }
@@ -55,38 +54,40 @@ impl SpSettings {
 /// Where metadata comes from, and which metadata is trusted.
 #[derive(Debug, Clone)]
 pub struct SpMetadataSettings {
-    /// At least one. The first that has the entity counts.
+    /// Never empty. The first source that contains the entity is used.
     pub sources: Vec<MetadataSource>,
     /// The signature that the metadata must have; `None` when it needs none.
     pub signature: Option<MetadataSignature>,
-    /// The furthest that `validUntil` may lie ahead, in seconds. Metadata without `validUntil` is then refused.
+    /// How far in the future `validUntil` may be. If set, metadata without `validUntil` is
+    /// rejected.
     pub max_validity_secs: Option<u64>,
-    /// After how many seconds it is read again, at least 1.
+    /// The reload interval, at least 1.
     pub refresh_secs: u32,
-    /// The entities that are taken from it; `None` for all.
+    /// Restricts which entities are accepted.
     pub entities: Option<EntityFilter>,
 }
 
-/// One place of metadata.
+/// A location of SP metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum MetadataSource {
     /// An absolute path: a file, or a folder of files.
     Path(PathBuf),
-    /// A URL that has the metadata of one entity or of many. It is https, or the metadata must be signed.
+    /// The URL of one entity's metadata or of an aggregate. Unless it is https, the metadata must
+    /// be signed.
     Url(String),
-    /// A server that is asked for one entity (Metadata Query Protocol): a URL in which `{0}` stands for the entity id,
-    /// percent-encoded. It is https, or the metadata must be signed.
+    /// A Metadata Query Protocol URL, in which `{0}` is replaced by the percent-encoded entity id.
+    /// Unless it is https, the metadata must be signed.
     Query(String),
-    /// The definition itself has it.
+    /// Metadata that is embedded in the definition.
     Uploaded(UploadedMetadata),
 }
 
-/// Metadata of one application, which stands in its definition.
+/// The metadata of one SP, embedded in its definition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct UploadedMetadata {
-    /// The application.
+    /// The SP's entity id.
     pub entity_id: String,
-    /// The text as it was published.
+    /// The XML as published.
     pub text: Arc<str>,
 }
 
@@ -100,7 +101,7 @@ impl fmt::Display for MetadataSource {
     }
 }
 
-/// The signature that the whole text of metadata must have.
+/// Requires a signature over the whole metadata document.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct MetadataSignature {
     /// Absolute path of the signer's certificate or public key.
@@ -110,21 +111,21 @@ pub struct MetadataSignature {
 /// Selects entities by their ids.
 #[derive(Debug, Clone)]
 pub struct EntityFilter {
-    /// Compared with the id.
+    /// The pattern for entity ids.
     pub pattern: Pattern,
-    /// Whether the covered entities are taken, or all others.
+    /// Whether matching entities are included rather than excluded.
     pub include: bool,
 }
 
 impl EntityFilter {
-    /// Whether it takes an entity. A pattern that cannot be decided within its limits takes none.
+    /// Returns whether an entity passes the filter. It does not if the match is undecidable.
     pub fn accepts(&self, entity_id: &str) -> bool {
         self.pattern.matches(entity_id) == Ok(self.include)
     }
 }
 
 impl SpMetadataSettings {
-    /// The metadata that stands in the definition.
+    /// Returns the embedded metadata, if any.
     pub fn uploaded(&self) -> Option<&UploadedMetadata> {
         let mut sources = self.sources.iter();
         sources.find_map(|source| match source {
@@ -133,27 +134,27 @@ impl SpMetadataSettings {
         })
     }
 
-    /// Whether an entity may be taken from this metadata.
+    /// Returns whether an entity may be loaded from these sources.
     pub fn accepts(&self, entity_id: &str) -> bool {
         let filter = self.entities.as_ref();
         filter.is_none_or(|filter| filter.accepts(entity_id))
     }
 }
 
-/// Whether something is signed.
+/// When a message or an assertion is signed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SigningMode {
-    /// Yes.
+    /// Always sign.
     Always,
-    /// No.
+    /// Never sign.
     Never,
-    /// As the provider's metadata asks for; without a word there, it is signed.
+    /// Follow the SP's metadata, and sign if it states no preference.
     #[default]
     PerMetadata,
 }
 
 impl SigningMode {
-    /// Decides; `asked` is what the provider's metadata says.
+    /// Returns whether to sign. `requested` is the preference in the SP's metadata.
     pub fn should_sign(self, requested: Option<bool>) -> bool {
         match self {
             Self::Always => true,
@@ -163,7 +164,7 @@ impl SigningMode {
     }
 }
 
-/// What is signed for a provider, and how.
+/// What is signed for an SP, and how.
 #[derive(Debug, Clone)]
 pub struct SpSigningSettings {
     /// Assertions; see [`Self::signed_parts`].
@@ -172,18 +173,18 @@ pub struct SpSigningSettings {
     pub responses: SigningMode,
     /// Logout requests.
     pub logout_requests: SigningMode,
-    /// Answers to logout requests.
+    /// Logout responses.
     pub logout_responses: SigningMode,
-    /// `None` where the cluster's algorithm applies.
+    /// Overrides the cluster's algorithm.
     pub algorithm: Option<SigningAlgorithm>,
-    /// The key to sign with, when there are several: a pattern for any part of the SHA-1 of the public key
-    /// (`SubjectPublicKeyInfo`), in hexadecimal digits.
+    /// Selects one of several signing keys. The pattern is searched for in the hex SHA-1 digest of
+    /// the `SubjectPublicKeyInfo`.
     pub key: Option<Pattern>,
-    /// Whether the provider may sign its requests with SHA-1. Castor never does.
+    /// Whether the SP may sign its requests with SHA-1. Castor itself never does.
     pub sha1: Sha1Policy,
 }
 
-/// The signed parts of an answer; at least one of them.
+/// The parts of a response that are signed. At least one is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SignedParts {
     /// The assertion itself.
@@ -193,7 +194,7 @@ pub struct SignedParts {
 }
 
 impl SpSigningSettings {
-    /// Whether a key may sign for the provider.
+    /// Returns whether this certificate's key may sign for the SP.
     pub fn allows_key(&self, certificate: &Certificate) -> bool {
         let kind = self.algorithm.map(|algorithm| match algorithm {
             SigningAlgorithm::RsaSha256 => KeyKind::Rsa,
@@ -204,9 +205,11 @@ impl SpSigningSettings {
             && kind.is_none_or(|kind| kind == certificate.kind())
     }
 
-    /// What is signed in the answer to a sign-in. `asked` is the provider's `WantAssertionsSigned`, if its metadata has it.
+    /// Decides which parts of a login response are signed. `requested` is the SP's
+    /// `WantAssertionsSigned`.
     ///
-    /// *Security*: anybody could write an answer without a signature, so the assertion has one if nothing else has.
+    /// *Security*: anyone could forge an unsigned response, so the assertion is always signed if
+    /// the response is not.
     pub fn signed_parts(&self, requested: Option<bool>) -> SignedParts {
         let response = self.responses.should_sign(None);
         SignedParts {
@@ -216,7 +219,7 @@ impl SpSigningSettings {
     }
 }
 
-/// How signatures are made.
+/// An XML signature algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SigningAlgorithm {
     /// RSA with SHA-256.
@@ -226,7 +229,7 @@ pub enum SigningAlgorithm {
 }
 
 impl SigningAlgorithm {
-    /// Its name in signatures.
+    /// Returns the algorithm's URI.
     pub fn uri(self) -> &'static str {
         match self {
             Self::RsaSha256 => "http://www.w3.org/2001/04/xmldsig-more#rsa-sha256",
@@ -238,11 +241,11 @@ impl SigningAlgorithm {
 /// How assertions are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpEncryptionSettings {
-    /// Whether they are always encrypted, and not only if the provider's metadata asks for it.
+    /// Whether to encrypt even if the SP's metadata does not ask for it.
     pub always: bool,
-    /// Whether a provider without a usable key gets them in clear; otherwise it gets none.
+    /// Whether an SP without a usable key receives unencrypted assertions instead of none.
     pub optional: bool,
-    /// The allowed algorithms, the preferred one first; at least one.
+    /// The allowed ciphers in order of preference. Never empty.
     pub algorithms: Vec<AssertionCipher>,
 }
 
@@ -254,7 +257,7 @@ pub enum EncryptionShortfall {
         "assertions are sent unencrypted although the service has a key: the definition does not set encryptAssertions"
     )]
     NotRequested,
-    /// Encryption is wanted but optional, and is not possible.
+    /// Encryption is not possible, but is optional.
     #[error("assertions are sent unencrypted although the service has a key: {KEY_REQUIREMENTS}")]
     Unencrypted,
     /// Encryption is required, and is not possible.
@@ -267,7 +270,7 @@ pub enum EncryptionShortfall {
 const KEY_REQUIREMENTS: &str = "its metadata needs an RSA key of at least 2048 bits, with RSA-OAEP and an AES cipher that the definition allows";
 
 impl SpEncryptionSettings {
-    /// `None` if assertions are encrypted for a service, or it has no key.
+    /// Returns why assertions are not encrypted for an SP, or `None` if they are or it has no key.
     pub fn shortfall(&self, support: EncryptionSupport) -> Option<EncryptionShortfall> {
         let mut ciphers = support.ciphers.iter().flatten();
         if !support.has_key {
@@ -284,22 +287,23 @@ impl SpEncryptionSettings {
     }
 }
 
-/// How the person is named. The value is the user name that the definition makes, except for a transient name.
+/// The form of the subject's `NameID`. Its value is the released user name, unless the format is
+/// transient.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NameIdSettings {
-    /// The full name of the format, whatever the provider asks for; `None` where request and metadata decide.
+    /// A format URI that overrides the SP's request and metadata.
     pub format: Option<String>,
     /// `NameQualifier`
     pub qualifier: NameIdQualifier,
     /// `SPNameQualifier`
     pub sp_qualifier: NameIdQualifier,
-    /// Whether a transient name is the user name, too, and not a random one.
+    /// Whether a transient `NameID` contains the user name instead of a random value.
     pub transient_is_user_name: bool,
-    /// Whether request and metadata can choose only between a transient and a persistent name.
+    /// Whether the SP can choose only between the transient and persistent formats.
     pub is_opaque: bool,
 }
 
-/// A qualifier of a name.
+/// The value of `NameQualifier` or `SPNameQualifier`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum NameIdQualifier {
     /// The entity id of the identity provider, or of the service provider.
@@ -307,22 +311,22 @@ pub enum NameIdQualifier {
     EntityId,
     /// Left out.
     Omitted,
-    /// This text.
+    /// A fixed value.
     Text(String),
 }
 
-/// How attributes are written, by the names under which they are released.
+/// Overrides for the encoding of attributes, keyed by their released names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AttributeFormats {
-    /// Full names of the formats of names.
+    /// The `NameFormat` URIs.
     pub name_formats: Vec<(String, String)>,
-    /// Names for people.
+    /// The `FriendlyName`s.
     pub friendly_names: Vec<(String, String)>,
-    /// Types of the values.
+    /// The value types.
     pub value_types: Vec<(String, AttributeValueType)>,
 }
 
-/// The form of one attribute; `None` where the default applies.
+/// The encoding of one attribute. `None` selects the default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AttributeFormat<'a> {
     /// `NameFormat`
@@ -334,7 +338,7 @@ pub struct AttributeFormat<'a> {
 }
 
 impl AttributeFormats {
-    /// The form of an attribute.
+    /// Returns the encoding of an attribute.
     pub fn for_attribute(&self, name: &str) -> AttributeFormat<'_> {
         let friendly_name = lookup(&self.friendly_names, name).map(String::as_str);
         let default_type = (friendly_name_for_urn(name) == Some(TARGETED_ID))
@@ -352,34 +356,34 @@ fn lookup<'a, N: AsRef<str>, T>(map: &'a [(N, T)], name: &str) -> Option<&'a T> 
     entry.map(|(_, value)| value)
 }
 
-/// The type of an attribute's values, where they are no texts.
+/// The type of attribute values that are not plain strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttributeValueType {
-    /// A `NameID` of the format persistent around the value.
+    /// The value is wrapped in a persistent `NameID`.
     PersistentName,
-    /// The `NameID` of the subject in place of the value.
+    /// The value is replaced by the subject's `NameID`.
     SubjectName,
 }
 
-/// How a logout that the provider began is answered.
+/// How Castor responds to an SP-initiated logout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpLogoutSettings {
-    /// Whether it is answered at all.
+    /// Whether a logout response is sent.
     pub sends_response: bool,
-    /// `None` where the provider's metadata decides.
+    /// Overrides the binding in the SP's metadata.
     pub binding: Option<LogoutBinding>,
 }
 
-/// How an answer goes through the browser.
+/// The binding of a logout response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogoutBinding {
-    /// In the query of a redirect.
+    /// HTTP-Redirect.
     Redirect,
-    /// In a form that is posted.
+    /// HTTP-POST.
     Post,
 }
 
-/// What an answer does not contain, for providers that refuse it or misread it.
+/// Fields that are left out of responses, for SPs that reject or misinterpret them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OmittedFields {
     /// `InResponseTo` of the response.

@@ -1,11 +1,11 @@
-//! Service URLs: checks them, adds a ticket, and tells whether two are the same.
+//! Validates and compares service URLs, and adds tickets to them.
 //!
-//! Two URLs are compared like in Apereo CAS: without `;jsessionid` and fragment, percent-decoded, and ignoring case.
-//! Nothing else is normalised. Redirects go to the URL as it was received, with the ticket before the fragment.
+//! URLs are compared as in Apereo CAS: percent-decoded, ignoring case, `;jsessionid` and the
+//! fragment. Redirects go to the URL as received, with the ticket before the fragment.
 //!
-//! Service definitions match the URL as it was received, but browsers and servers may interpret it differently. That
-//! must not bypass a strict definition or send a ticket elsewhere. So an ambiguous URL is refused, or [both
-//! spellings](ServiceUrl::normalized) are checked against the definitions.
+//! Definitions match the URL as received, but browsers and servers may interpret it differently.
+//! That must not bypass a strict definition or send a ticket elsewhere. So an ambiguous URL is
+//! either rejected, or looked up in its [normalized form](ServiceUrl::normalized) as well.
 
 use std::borrow::Cow;
 
@@ -23,7 +23,7 @@ pub struct ServiceUrl(String);
 /// Why a service URL is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ServiceUrlError {
-    /// The URL is too long, as received or as it would stand in a header.
+    /// The URL is too long, as received or once it is encoded for a header.
     #[error("the URL is longer than {MAX_SERVICE_URL_BYTES} bytes")]
     TooLong,
     /// Control characters could inject a header.
@@ -32,12 +32,12 @@ pub enum ServiceUrlError {
     /// The text is not a URL, or its scheme runs code in the browser.
     #[error("it is not a URL that can be redirected to")]
     Scheme,
-    /// A browser could read another host than Castor does.
+    /// A browser could parse a different host than Castor does.
     #[error(
         "the URL has a user name, a backslash, or a character in its host that browsers read differently"
     )]
     Authority,
-    /// Browsers or servers would open another path than the one that definitions match.
+    /// Browsers or servers would resolve the path to one that was not matched.
     #[error("the URL has a `.` or `..` segment in its path; send the resolved path")]
     DotSegment,
 }
@@ -54,10 +54,10 @@ const FORBIDDEN_SCHEMES: [&str; 7] = [
 ];
 
 impl ServiceUrl {
-    /// Checks a URL.
+    /// Validates a service URL.
     ///
     /// # Errors
-    /// [`ServiceUrlError`].
+    /// See [`ServiceUrlError`].
     pub fn parse(text: &str) -> Result<Self, ServiceUrlError> {
         if text.len() > MAX_SERVICE_URL_BYTES {
             return Err(ServiceUrlError::TooLong);
@@ -86,18 +86,19 @@ impl ServiceUrl {
         Ok(Self(text.to_owned()))
     }
 
-    /// The URL as received.
+    /// Returns the URL as received.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The URL that definitions are matched with.
+    /// Returns the URL without `;jsessionid`, for matching against definitions.
     pub fn matchable(&self) -> Cow<'_, str> {
         strip_jsessionid(&self.0)
     }
 
-    /// The URL as most servers interpret it, if that is a different text: host in lower case, no default port, decoded
-    /// path, slashes instead of backslashes, no empty segments. Both must match the same definition.
+    /// Returns the URL as most servers interpret it, if that differs: with a lowercase host and a
+    /// decoded path, and without default port, backslashes or empty segments. Both forms must match
+    /// the same definition.
     pub fn normalized(&self) -> Option<String> {
         let matchable = self.matchable();
         let (scheme, rest) = split_scheme(&matchable)?;
@@ -129,18 +130,18 @@ impl ServiceUrl {
         (normalized != matchable).then_some(normalized)
     }
 
-    /// The URL for a redirect without a ticket.
+    /// Returns the redirect target without a ticket.
     pub fn redirect(&self) -> String {
         to_ascii(&self.0).into_owned()
     }
 
-    /// The URL for a redirect with the parameter `ticket`.
+    /// Returns the redirect target with a `ticket` parameter.
     pub fn redirect_with_ticket(&self, override_url: Option<&str>, ticket: &str) -> String {
         self.redirect_with(override_url, &[("ticket", ticket)])
     }
 
-    /// The URL for a redirect, with parameters before the fragment. `instead` replaces the URL, if the definition has
-    /// another one.
+    /// Returns the redirect target with `parameters` inserted before the fragment. `override_url`
+    /// is the definition's `redirectUrl`.
     pub fn redirect_with(&self, override_url: Option<&str>, parameters: &[(&str, &str)]) -> String {
         let target = override_url.unwrap_or(&self.0);
         let (base, fragment) = match target.split_once('#') {
@@ -148,7 +149,7 @@ impl ServiceUrl {
             None => (target, None),
         };
         let mut separator = if base.contains('?') { '&' } else { '?' };
-        // With room for a ticket.
+        // Reserve space for a ticket.
         let mut url = String::with_capacity(target.len() + 80);
         url.push_str(&to_ascii(base));
         for (name, value) in parameters {
@@ -169,8 +170,8 @@ impl ServiceUrl {
     }
 }
 
-/// Refuses URLs in which a browser could find another host than the one that definitions match: those with user names,
-/// parameters or backslashes. `rest` is the text after `://`.
+/// Rejects user info, parameters and backslashes, which could make a browser see a different host
+/// than the one matched. `rest` is the text after `://`.
 fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     let (authority, after) = rest.split_at(authority_end(rest));
     let is_simple = all_bytes(authority, |byte| {
@@ -197,7 +198,7 @@ fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     Ok(())
 }
 
-/// The default port of a scheme, with its colon.
+/// Returns the default port of a scheme, including the colon.
 fn default_port(scheme: &str) -> Option<&'static str> {
     match scheme {
         "http" => Some(":80"),
@@ -206,7 +207,7 @@ fn default_port(scheme: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether a validation names the service for which the ticket was issued.
+/// Returns whether the service in a validation request is the one that the ticket was issued for.
 pub fn is_same_service(issued: &str, presented: &str) -> bool {
     if issued == presented {
         return true;
@@ -229,7 +230,7 @@ fn comparison_key(url: &str) -> String {
 /// How to decode a plus sign.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PlusSign {
-    /// As a blank, as in forms. Apereo CAS compares service URLs in this way.
+    /// As a space, as in forms. Apereo CAS does this when it compares service URLs.
     Space,
     /// Unchanged, as in paths.
     Literal,
@@ -259,7 +260,7 @@ fn decode(url: &str, plus: PlusSign) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// The URL for use in a header. Characters that a header cannot contain are percent-encoded, and the rest stays.
+/// Percent-encodes only the characters that are unsafe in a header.
 fn to_ascii(url: &str) -> Cow<'_, str> {
     const ENCODE: percent_encoding::AsciiSet = percent_encoding::CONTROLS
         .add(b' ')

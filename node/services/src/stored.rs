@@ -1,7 +1,7 @@
-//! The definitions that the cluster keeps itself, beside those in the folder.
+//! Service definitions that are stored in the cluster rather than in files.
 //!
-//! They are read as files are, so a mistake has the same consequences. A file wins over a stored definition with the same id,
-//! unless it is in the last place.
+//! They are parsed like files, so errors have the same effect. A file overrides a stored definition
+//! with the same id, unless it has the last possible `evaluationOrder`.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
@@ -21,12 +21,12 @@ pub struct StoredDefinition {
 }
 
 impl StoredDefinition {
-    /// What messages call it.
+    /// Returns the pseudo-path that identifies a stored definition in messages.
     pub fn display_path(key: &str) -> PathBuf {
         format!("stored definition {key}").into()
     }
 
-    /// Reads it as a node does.
+    /// Parses the definition, and loads its key files.
     pub fn parse(&self) -> DefinitionFile {
         let mut report = DefinitionReport::default();
         let parsed = json::parse(&self.text);
@@ -44,10 +44,10 @@ impl StoredDefinition {
         }
     }
 
-    /// Whether a node could take it as it is. Returns what its author should know all the same.
+    /// Checks that a node would accept the definition, and returns the warnings.
     ///
     /// # Errors
-    /// All mistakes, one line each.
+    /// Returns all errors, one per line.
     pub fn validate(&self) -> Result<Vec<DefinitionDiagnostic>, String> {
         let file = self.parse();
         let mut errors: Vec<String> = file.report.errors.iter().map(ToString::to_string).collect();
@@ -66,7 +66,7 @@ impl StoredDefinition {
     }
 }
 
-/// All stored definitions. Each is read once, because a change of one must not cost the reading of thousands.
+/// All stored definitions, with a parse cache so that changing one does not reparse thousands.
 #[derive(Debug, Default)]
 pub(super) struct StoredDefinitions {
     definitions: HashMap<String, StoredDefinition>,
@@ -85,7 +85,7 @@ impl StoredDefinitions {
         self.definitions.contains_key(key)
     }
 
-    /// Those that no file replaces, read.
+    /// Returns the parsed definitions that none of `files` overrides.
     pub(super) fn parse_unless_overridden(
         &mut self,
         files: &[DefinitionFile],
@@ -96,7 +96,7 @@ impl StoredDefinitions {
             let cached = previous
                 .remove(&definition.key)
                 .filter(|(text, _)| *text == definition.text);
-            // A key file that could not be read may be there now.
+            // Retry after an error, because a missing key file may have appeared.
             let cached = cached.filter(|(_, file)| file.report.errors.is_empty());
             let parsed =
                 cached.unwrap_or_else(|| (Arc::clone(&definition.text), definition.parse()));

@@ -1,4 +1,4 @@
-//! Shared by the tests of this module.
+//! Test helpers.
 
 use castor_proto::ticket::Principal;
 use castor_user::User;
@@ -8,7 +8,7 @@ use http::HeaderMap;
 use super::access::AccessRequest;
 use super::definition::{DefinitionReport, RegisteredService};
 
-/// A definition with more keys; class names are abbreviated: after `@class`, `P` stands for
+/// Returns a minimal definition with `extra` members. In an `@class`, a leading `P` abbreviates
 /// `org.apereo.cas.services.`.
 pub(super) fn definition_text(extra: &str) -> String {
     let extra = extra.replace("\"@class\": \"P", "\"@class\": \"org.apereo.cas.services.");
@@ -18,20 +18,19 @@ pub(super) fn definition_text(extra: &str) -> String {
     )
 }
 
-/// Reads it.
+/// Parses a minimal definition with `extra` members.
 pub(super) fn parse_with(extra: &str) -> (Option<RegisteredService>, DefinitionReport) {
     let mut report = DefinitionReport::default();
     let service = RegisteredService::parse(&definition_text(extra), &mut report);
     (service, report)
 }
 
-/// Reads a definition that must have no mistake.
+/// Like `parse_with`, but panics on errors.
 pub(super) fn valid_service(extra: &str) -> RegisteredService {
     let (service, report) = parse_with(extra);
     service.unwrap_or_else(|| panic!("{extra}: {report:?}"))
 }
 
-/// A person.
 pub(super) fn test_user() -> User {
     let attribute = |name: &str, values: &[&str]| {
         let values = values.iter().map(|v| (*v).to_owned());
@@ -49,7 +48,7 @@ pub(super) fn test_user() -> User {
     )
 }
 
-/// A request at this time, without an address.
+/// Builds a request without a client address.
 pub(super) fn request_at(now: u64, headers: &HeaderMap) -> AccessRequest<'_> {
     AccessRequest {
         now,
@@ -58,7 +57,7 @@ pub(super) fn request_at(now: u64, headers: &HeaderMap) -> AccessRequest<'_> {
     }
 }
 
-/// The user of a session that has stored these attributes and login facts.
+/// Decodes a user from attributes as a session stores them, including authentication attributes.
 pub(super) fn stored_user(name: &str, attributes: Attributes) -> User {
     User::decode(Principal {
         id: name.to_owned(),

@@ -1,7 +1,8 @@
-//! Metadata that somebody has uploaded for one SAML application. It stands in the definition, as the member `metadata`.
+//! Uploaded SP metadata, which is embedded in a definition under the key `metadata`.
 //!
-//! So every node has it with the definition, and it shares the definition's history, backups and exports. The text stays as
-//! it was published, because its signature covers every byte. Only a group that also has IdPs is reduced to its SP.
+//! It is therefore replicated with the definition, and shares its history, backups and exports. The
+//! XML is kept as published, because a signature covers every byte. The exception is a group that
+//! also contains IdPs, which is reduced to its SP.
 
 use castor_saml::metadata::{self, ServiceProvider, TrustPolicy};
 use castor_saml::xml::{self, Element, Namespace, XmlLimits};
@@ -13,35 +14,36 @@ use super::base_url::METACHARACTERS;
 use super::json::MAX_DEFINITION_BYTES;
 use super::pattern::{MatchMode, Pattern};
 
-/// The member of a definition that has the text.
+/// The key that holds the XML.
 pub const METADATA_KEY: &str = "metadata";
-/// The class of definitions for SAML applications.
+/// The `@class` of a SAML service definition.
 pub const SAML_SERVICE_CLASS: &str = "org.apereo.cas.support.saml.services.SamlRegisteredService";
 
 const METADATA_NS: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
-/// A definition has room for no more bytes. No application has so many elements, and hostile text then needs little memory.
+/// The XML must fit in a definition. The node limit is ample for any SP, and bounds the memory that
+/// hostile input can use.
 const LIMITS: XmlLimits = XmlLimits {
     max_bytes: MAX_DEFINITION_BYTES,
     max_nodes: 20_000,
     ..XmlLimits::METADATA
 };
 
-/// So long before its end, metadata that was given by hand has a warning.
+/// How long before its expiry uploaded metadata causes a warning.
 const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 
-/// Why a text is no metadata of one application.
+/// Why an upload is not the metadata of exactly one SP.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataUploadError {
-    /// A page of the application, for example.
+    /// The upload is not valid XML. It may be a web page.
     #[error("this is not valid SP metadata: {0}")]
     Xml(#[from] xml::XmlError),
-    /// A federation, for example.
+    /// The upload describes several SPs, as a federation's aggregate does.
     #[error(
         "this describes {0} entities: use the metadata of the SP alone, or set metadataLocation \
          to the URL of the aggregate"
     )]
     MultipleEntities(usize),
-    /// It was understood, and cannot be used.
+    /// The XML is well-formed, but is not usable SP metadata.
     #[error(transparent)]
     Metadata(#[from] metadata::MetadataError),
 }
@@ -67,10 +69,11 @@ fn upload_trust(now: Timestamp) -> TrustPolicy<'static> {
     }
 }
 
-/// The entity id in the metadata of one application.
+/// Extracts the entity id from an SP's metadata.
 ///
 /// # Errors
-/// [`MetadataUploadError`], but not because of dates: a definition is the same at all times.
+/// See [`MetadataUploadError`]. Dates are not checked, because a definition's validity must not
+/// depend on the time.
 pub fn entity_id(text: &str) -> Result<String, MetadataUploadError> {
     let root = xml::parse(xml::normalize_declaration(text).as_bytes(), &LIMITS)?;
     let mut entities = find_entities(&root);
@@ -90,10 +93,10 @@ pub fn entity_id(text: &str) -> Result<String, MetadataUploadError> {
     }
 }
 
-/// The application that metadata describes, if it can be served now.
+/// Parses an SP's metadata, and checks that it is usable at `now`.
 ///
 /// # Errors
-/// [`MetadataUploadError`].
+/// See [`MetadataUploadError`].
 pub fn parse(text: &str, now: Timestamp) -> Result<ServiceProvider, MetadataUploadError> {
     entity_id(text)?;
     let trust = upload_trust(now);
@@ -105,7 +108,7 @@ pub fn parse(text: &str, now: Timestamp) -> Result<ServiceProvider, MetadataUplo
     Ok(provider.unwrap_or(Err(metadata::MetadataError::NotServiceProvider))?)
 }
 
-/// What an operator should know about metadata that was given by hand, and that can be used all the same.
+/// Returns the warnings for usable uploaded metadata.
 pub fn warnings(provider: &ServiceProvider, now: Timestamp) -> Vec<String> {
     let ignored = provider.skipped.iter();
     let ignored = ignored.map(|part| format!("Castor does not use a part of the metadata: {part}"));
@@ -114,7 +117,7 @@ pub fn warnings(provider: &ServiceProvider, now: Timestamp) -> Vec<String> {
     expiry.into_iter().chain(ignored).collect()
 }
 
-/// The warning that metadata that nobody renews ends soon, or has ended.
+/// Returns a warning if metadata that is not refreshed automatically has expired or will soon.
 pub fn expiry_warning(until: Timestamp, now: Timestamp) -> Option<String> {
     let day = until.strftime("%Y-%m-%d");
     let verb = match until {
@@ -128,7 +131,6 @@ pub fn expiry_warning(until: Timestamp, now: Timestamp) -> Option<String> {
     ))
 }
 
-/// The pattern for one entity id.
 fn literal_pattern(entity_id: &str) -> String {
     let escaped = entity_id.chars().flat_map(|c| {
         let escape = METACHARACTERS.contains(c).then_some('\\');
@@ -137,7 +139,8 @@ fn literal_pattern(entity_id: &str) -> String {
     escaped.collect()
 }
 
-/// Whether a definition is for this SAML application alone, as people or [`embed_metadata`] write it.
+/// Returns whether a definition is for this SP alone, with the entity id either verbatim or
+/// escaped.
 pub fn is_dedicated_to(document: &Json, entity_id: &str) -> bool {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
@@ -146,7 +149,7 @@ pub fn is_dedicated_to(document: &Json, entity_id: &str) -> bool {
         && (pattern == entity_id || pattern == literal_pattern(entity_id))
 }
 
-/// Whether the pattern of a definition covers an entity id.
+/// Returns whether a definition's pattern matches an entity id.
 pub fn matches_entity(document: &Json, entity_id: &str) -> bool {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
     let pattern = Pattern::compile(pattern, MatchMode::Full, true);
@@ -154,13 +157,13 @@ pub fn matches_entity(document: &Json, entity_id: &str) -> bool {
     is_match && document["matchingStrategy"].is_null()
 }
 
-/// A new definition for an application, still without its metadata.
+/// Creates an SP definition without metadata.
 pub fn new_definition(id: u64) -> Json {
     json!({ "@class": SAML_SERVICE_CLASS, "serviceId": "", "name": "", "id": id })
 }
 
-/// Writes metadata into a definition, in place of what it had. Where the definition got its metadata before, and who had to
-/// sign it there, no longer matters.
+/// Embeds metadata in a definition, and removes any previous metadata location and signature
+/// requirement.
 pub fn embed_metadata(document: &mut Json, provider: &ServiceProvider, text: &str) {
     let is_match = matches_entity(document, &provider.entity_id);
     let Some(document) = document.as_object_mut() else {
@@ -174,13 +177,13 @@ pub fn embed_metadata(document: &mut Json, provider: &ServiceProvider, text: &st
         document.insert("serviceId".to_owned(), json!(pattern));
         document.shift_remove("matchingStrategy");
     }
-    // An earlier release reads nothing but UTF-8, and only one entity.
+    // Older releases accept only UTF-8 and a single entity.
     let text = xml::normalize_declaration(text);
     let text = remove_idps(&text).unwrap_or_else(|| text.into_owned());
     document.insert(METADATA_KEY.to_owned(), json!(trim_entity_ids(&text)));
 }
 
-/// Release 0.2 compares the entity id with its blanks.
+/// Trims `entityID` values, because release 0.2 compares them including whitespace.
 fn trim_entity_ids(text: &str) -> std::borrow::Cow<'_, str> {
     let padded =
         regex::Regex::new(r#"(\sentityID\s*=\s*)(?:(")\s*([^"]*?)\s*"|(')\s*([^']*?)\s*')"#);
@@ -189,20 +192,20 @@ fn trim_entity_ids(text: &str) -> std::borrow::Cow<'_, str> {
     })
 }
 
-/// A group of several entities without those that are no SP; `None` for any other text.
+/// Removes all but the SPs from a group of entities. Returns `None` if `text` is not such a group.
 fn remove_idps(text: &str) -> Option<String> {
     let root = xml::parse(text.as_bytes(), &LIMITS).ok()?;
     if find_entities(&root).len() < 2 {
         return None;
     }
-    // `read` has checked the dates.
+    // `parse` has already checked the dates.
     let trust = upload_trust(Timestamp::MAX);
     let mut reduced = String::new();
     metadata::extract(text.as_bytes(), &trust, |part| reduced.push_str(part)).ok()?;
     Some(reduced)
 }
 
-/// What an application calls itself, in English if it can; otherwise its entity id.
+/// Returns the SP's display name, preferably in English, or else its entity id.
 pub fn display_name(provider: &ServiceProvider) -> &str {
     let names = &provider.display_names;
     let name = names.get("en").or_else(|| names.values().next());
@@ -210,20 +213,21 @@ pub fn display_name(provider: &ServiceProvider) -> &str {
     name.unwrap_or(&provider.entity_id)
 }
 
-/// The attribute that names people to an application, if it wants another one than their user name: it wants a mail address
-/// before anything else.
+/// Returns the attribute to use instead of the user name: `mail`, if the SP prefers email addresses
+/// as `NameID`s.
 pub fn name_id_attribute(provider: &ServiceProvider) -> Option<&'static str> {
     let format = provider.name_id_formats.first()?;
     format.ends_with(":emailAddress").then_some("mail")
 }
 
-/// The `usernameAttributeProvider` that names people by an attribute.
+/// Builds a `usernameAttributeProvider` that takes the user name from an attribute.
 pub fn username_provider(attribute: &str) -> Json {
     let class = "org.apereo.cas.services.PrincipalAttributeRegisteredServiceUsernameProvider";
     json!({ "@class": class, "usernameAttribute": attribute })
 }
 
-/// The attributes that an application asks for, under their usual names, and whether it expects official ones.
+/// Returns the friendly names of the attributes that an SP requests, and whether it expects OID
+/// names.
 pub fn requested_attributes(provider: &ServiceProvider) -> (Vec<String>, bool) {
     let requests = provider.requested_attributes.iter();
     let short = requests.map(|request| {

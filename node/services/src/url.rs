@@ -1,13 +1,13 @@
-//! The URL of an application without the session that Java servers put into its path.
+//! Splits service URLs, and strips the session id that Java servers add to their paths.
 
 use std::borrow::Cow;
 
-/// Removes each `;jsession...` from the path, up to the end of its segment: what follows is still
-/// part of the URL's target. The same text in the authority stays, because removing it would change
-/// the host.
+/// Removes each `;jsession...` from the path, up to the end of its segment. Later segments are
+/// kept, because they affect the target. The authority is left alone, because changing it would
+/// change the host.
 pub fn strip_jsessionid(url: &str) -> Cow<'_, str> {
     const MARKER: &str = ";jsession";
-    // This is the case for nearly all URLs.
+    // Fast path for nearly all URLs.
     if !url.contains(';') {
         return Cow::Borrowed(url);
     }
@@ -26,18 +26,18 @@ pub fn strip_jsessionid(url: &str) -> Cow<'_, str> {
     Cow::Owned(kept + path + query)
 }
 
-/// The scheme, and the text after `://`.
+/// Splits a URL at `://`.
 pub fn split_scheme(url: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = url.split_once(':')?;
     Some((scheme, rest.strip_prefix("//")?))
 }
 
-/// The end of the path in the text after the authority.
+/// Returns the offset at which the path ends, given the text after the authority.
 pub fn path_end(after: &str) -> usize {
     memchr::memchr2(b'?', b'#', after.as_bytes()).unwrap_or(after.len())
 }
 
-/// The end of the authority in the text after `://`.
+/// Returns the offset at which the authority ends, given the text after `://`.
 pub fn authority_end(rest: &str) -> usize {
     let is_end = |byte| matches!(byte, b'/' | b'?' | b'#' | b'\\');
     rest.bytes().position(is_end).unwrap_or(rest.len())

@@ -17,7 +17,7 @@ pub struct UserView<'a> {
 }
 
 impl<'a> UserView<'a> {
-    /// The view of a service that the user may use.
+    /// Creates the view for a service that the user may access.
     pub fn new(service: &'a RegisteredService, user: &'a User) -> Self {
         Self {
             service,
@@ -26,7 +26,8 @@ impl<'a> UserView<'a> {
         }
     }
 
-    /// A view that releases only the user's name at the service. A logout needs it, also after access was withdrawn.
+    /// Creates a view that releases only the user name. Logout needs the name even after access has
+    /// been withdrawn.
     pub fn name_only(service: &'a RegisteredService, user: &'a User) -> Self {
         Self {
             releases_attributes: false,
@@ -34,34 +35,34 @@ impl<'a> UserView<'a> {
         }
     }
 
-    /// The user name at Castor, for the audit log and the user's own pages.
+    /// Returns the user's name at Castor, for the audit log and the account pages.
     pub fn name(self) -> &'a UserName {
         &self.user.name
     }
 
-    /// The service.
+    /// Returns the service.
     pub fn service(self) -> &'a RegisteredService {
         self.service
     }
 
-    /// The first factor of the login.
+    /// Returns the first factor of the login.
     pub fn method(self) -> &'a LoginMethod {
         &self.user.login.method
     }
 
-    /// Whether the login satisfies an authentication context.
+    /// Returns whether the login satisfies an authentication context.
     pub fn satisfies(self, context: &AuthnContext) -> bool {
         context.is_satisfied_by(self.user)
     }
 
-    /// What the CAS service at this URL learns; `None` if the user has no name there.
+    /// Returns what the CAS service at `url` receives, or `None` if the user has no name there.
     pub fn release(self, url: &str) -> Option<ReleasedAttributes> {
         self.service
             .release(self.user, url)
             .map(|released| self.restrict(released))
     }
 
-    /// The same for a SAML service provider.
+    /// Like `release`, for a SAML SP.
     pub fn release_to_sp(self, provider: &RequestingSp<'_>) -> Option<ReleasedAttributes> {
         self.service
             .release_to_sp(self.user, provider)
@@ -75,7 +76,8 @@ impl<'a> UserView<'a> {
         released
     }
 
-    /// The same for an OIDC client. Of the `single` claims it gets those that one of its own scopes would bring.
+    /// Like `release`, for an OIDC client. An individually requested claim is released if one of
+    /// the client's scopes includes it.
     pub fn claims(
         self,
         scopes: &[String],
@@ -99,12 +101,13 @@ impl<'a> UserView<'a> {
         Some(released)
     }
 
-    /// Whether the user lacks the attribute from which the service takes the user name.
+    /// Returns whether the user lacks the attribute from which the user name is derived.
     pub fn lacks_name_attribute(self) -> bool {
         self.service.username.lacks_source(self.user)
     }
 
-    /// Whether a released name is one of the user's own values, in any case, and so no pseudonym.
+    /// Returns whether `text` equals one of the user's attribute values, ignoring case, and so is
+    /// not a pseudonym.
     pub fn has_value(self, text: &str) -> bool {
         let text = UserKey::new(text);
         let mut values = self.user.attributes.iter().flat_map(|(_, values)| values);

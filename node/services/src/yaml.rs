@@ -1,7 +1,7 @@
-//! Reads YAML, with the same result as the JSON reader: definitions as Apereo CAS writes them, and its configuration.
+//! Parses Apereo CAS's YAML definitions and configuration into the same tree as the JSON parser.
 //!
-//! Classes are tags: `!<org.apereo.cas...>` is `@class`. Other tags, and aliases, which can make a small file huge, are refused
-//! with their line.
+//! A tag such as `!<org.apereo.cas...>` becomes `@class`. Other tags are rejected, and so are
+//! aliases, which can expand a small file enormously.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
@@ -9,17 +9,17 @@ use super::json::{self, JsonError, JsonMember, JsonNode, JsonValue, MAX_DEFINITI
 
 const MAX_DEPTH: usize = 32;
 
-/// Whether a text is a definition and not some other YAML file.
+/// Returns whether YAML text looks like a service definition.
 pub(super) fn is_definition(text: &str) -> bool {
     ["!<org.apereo.cas", "!<org.jasig.cas", "@class"]
         .iter()
         .any(|marker| text.contains(marker))
 }
 
-/// Reads a text with one document.
+/// Parses exactly one document.
 ///
 /// # Errors
-/// Names the line and the mistake.
+/// Returns the first error and its line.
 pub fn parse(text: &str) -> Result<JsonNode, JsonError> {
     if text.len() > MAX_DEFINITION_BYTES {
         let message = format!("the file is larger than {MAX_DEFINITION_BYTES} bytes");
@@ -34,13 +34,13 @@ pub fn parse(text: &str) -> Result<JsonNode, JsonError> {
     }
 }
 
-/// Reads all documents of a text, however long it is.
+/// Parses all documents, without a size limit.
 ///
 /// # Errors
-/// Names the line and the mistake.
+/// Returns the first error and its line.
 pub fn parse_documents(text: &str) -> Result<Vec<JsonNode>, JsonError> {
     read_stream(text).map_err(|error| {
-        // The parser notices a tab only at what it makes of the line before.
+        // The parser may report tab indentation as an unrelated error on the previous line.
         let tab = text
             .lines()
             .position(|line| line.trim_start_matches(' ').starts_with('\t'));
@@ -72,7 +72,7 @@ fn read_stream(text: &str) -> Result<Vec<JsonNode>, JsonError> {
 
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// An error may be found only behind the last one.
+    /// Used to clamp errors that are reported past the end of the input.
     line_count: u32,
 }
 
@@ -100,7 +100,7 @@ impl<'a> YamlReader<'a> {
         }
     }
 
-    /// The value that begins with this event.
+    /// Reads the value that starts with `event`.
     fn read_node(
         &mut self,
         (event, line): (Event<'a>, u32),
@@ -113,13 +113,13 @@ impl<'a> YamlReader<'a> {
             Event::Scalar(text, style, _, tag) => {
                 let class = class_from_tag(tag.as_deref(), line)?;
                 match parse_scalar(&text, style, line)? {
-                    // Nothing but a class is an object without members.
+                    // A class tag on its own is an empty object.
                     JsonValue::Null if class.is_some() => build_object(Vec::new(), class, line),
                     value => value,
                 }
             }
             Event::SequenceStart(_, tag) => {
-                // The class of a list says nothing that matters.
+                // The class of a list is irrelevant.
                 class_from_tag(tag.as_deref(), line)?;
                 let mut items = Vec::new();
                 loop {
@@ -166,7 +166,6 @@ impl<'a> YamlReader<'a> {
     }
 }
 
-/// The class that a tag names.
 fn class_from_tag(tag: Option<&Tag>, line: u32) -> Result<Option<String>, JsonError> {
     match tag {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! Tests of `accessStrategy`: who gets in.
+//! Tests of `accessStrategy`.
 
 use http::HeaderValue;
 
@@ -238,7 +238,7 @@ fn chains_combine_strategies() {
         ("OR", vec![&staff, &deny_all], AccessDecision::Granted, true),
         ("OR", vec![&deny_all], AccessDecision::Denied, false),
         ("AND", vec![&staff, &disabled], AccessDecision::Closed, true),
-        // It is not enough that one member allows the request and another one admits the person.
+        // The same member must allow both the request and the user.
         (
             "OR",
             vec![&disabled, &deny_all],

@@ -1,32 +1,32 @@
-//! Well-known applications: where each wants people back, and its settings in its own words.
+//! Presets for well-known applications: their redirect URIs and configuration templates.
 //!
-//! The names of the settings are those of the applications' own manuals and sources. The texts are in `settings/`.
+//! The templates are in `settings/`. Setting names come from each application's manual and source.
 
 use castor_api::oidc::{OidcClient, OidcEndpoints};
 use castor_url::Url;
 use serde_json::Value as Json;
 
-/// A well-known application.
+/// The OIDC configuration of a well-known application.
 #[derive(Debug)]
 pub struct ClientPreset {
-    /// As a command names it.
+    /// The name on the command line.
     pub name: &'static str,
-    /// As people name it.
+    /// The display name.
     pub title: &'static str,
-    /// An address as operators give it.
+    /// An example base URL.
     pub example_url: &'static str,
-    /// Where the settings stand: a file, or a page.
+    /// The file or page where the settings are entered.
     pub settings_location: &'static str,
-    /// What follows the address in its redirect URIs. The first is the usual one.
+    /// The redirect URIs, relative to the base URL. The first is the default.
     callback_paths: &'static [&'static str],
-    /// The same for the endpoint that takes logout tokens, if it has one.
+    /// The back-channel logout endpoint, relative to the base URL.
     back_channel_path: Option<&'static str>,
-    /// The same for its `post_logout_redirect_uri`.
+    /// The values of `post_logout_redirect_uri`, relative to the base URL.
     post_logout_paths: &'static [&'static str],
     template: &'static str,
 }
 
-/// All of them.
+/// All presets.
 pub static CLIENT_PRESETS: [ClientPreset; 10] = [
     ClientPreset {
         name: "dspace",
@@ -113,7 +113,7 @@ pub static CLIENT_PRESETS: [ClientPreset; 10] = [
         title: "Nextcloud",
         example_url: "https://cloud.example.org",
         settings_location: "occ, user_oidc",
-        // The second one counts where the web server does not rewrite addresses.
+        // The second path is used if the web server does not rewrite URLs.
         callback_paths: &["/apps/user_oidc/code", "/index.php/apps/user_oidc/code"],
         back_channel_path: Some("/index.php/apps/user_oidc/backchannel-logout/castor"),
         post_logout_paths: &["/"],
@@ -131,16 +131,17 @@ pub static CLIENT_PRESETS: [ClientPreset; 10] = [
     },
 ];
 
-/// Stands in the settings for a secret that is not at hand.
+/// Shown when the client secret is not available.
 const SECRET_PLACEHOLDER: &str = "CLIENT-SECRET";
 
 impl ClientPreset {
-    /// The application with this name.
+    /// Finds a preset by name.
     pub fn find(name: &str) -> Option<&'static Self> {
         CLIENT_PRESETS.iter().find(|preset| preset.name == name)
     }
 
-    /// The redirect URIs of the application at an address, which may be one of them already.
+    /// Returns the redirect URIs for a base URL. A URL that already is a redirect URI is returned
+    /// as is.
     pub fn redirect_uris(&self, base_url: &str) -> Vec<String> {
         let base_url = base_url.trim_end_matches('/');
         if self
@@ -154,7 +155,7 @@ impl ClientPreset {
         callbacks.map(|path| format!("{base_url}{path}")).collect()
     }
 
-    /// The address of the application, from its redirect URIs.
+    /// Derives the base URL from the redirect URIs.
     fn base_url<'u>(&self, uris: &'u [String]) -> Option<&'u str> {
         let first = uris.first()?;
         self.callback_paths
@@ -183,13 +184,13 @@ impl ClientPreset {
         }
     }
 
-    /// Whether redirect URIs are where this application has them.
+    /// Returns whether one of `uris` ends with this application's default callback path.
     pub fn matches_uris(&self, uris: &[String]) -> bool {
         let default_path = self.callback_paths.first();
         default_path.is_some_and(|path| uris.iter().any(|uri| uri.ends_with(path)))
     }
 
-    /// Its settings for this client; `None` if a value has characters that mean something else there.
+    /// Fills in the template for a client. Returns `None` if a value would need escaping.
     pub fn render_settings(&self, client: &OidcClient, provider: &OidcEndpoints) -> Option<String> {
         let value = |name: &str| -> Option<&str> {
             Some(match name {
@@ -235,7 +236,7 @@ fn is_placeholder_name(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_')
 }
 
-/// Whether a value means itself in every file and command.
+/// Returns whether a value can be inserted verbatim into any configuration file or command.
 fn needs_no_escaping(value: &str) -> bool {
     let is_safe = |b: u8| b.is_ascii_alphanumeric() || b"-._~:/?=&%+@".contains(&b);
     value.bytes().all(is_safe)

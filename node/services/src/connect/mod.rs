@@ -1,6 +1,6 @@
-//! Connects an application that speaks OpenID Connect: its definition, and what to type into its settings.
+//! Registers an OIDC client: builds its definition and the settings to enter in the application.
 //!
-//! The command `castor oidc add` and the console make the same and say the same. [`applications`] has the words of well-known
+//! `castor oidc add` and the console share this code. [`applications`] has presets for well-known
 //! applications.
 
 pub mod applications;
@@ -17,33 +17,34 @@ use super::base_url::{METACHARACTERS, parse_literal};
 use super::definition::RegisteredService;
 use super::oidc::{ClientAuthMethod, OFFLINE_ACCESS, RedirectUris};
 
-/// The class of definitions for such applications.
+/// The `@class` of an OIDC service definition.
 pub const OIDC_SERVICE_CLASS: &str = "org.apereo.cas.services.OidcRegisteredService";
-/// The class of [`release_policy`].
+/// The `@class` of the policy built by [`release_policy`].
 pub const RELEASE_POLICY_CLASS: &str =
     "org.apereo.cas.oidc.claims.OidcScopeFreeAttributeReleasePolicy";
-/// What applications usually ask for: who it is, the name, and the mail address.
+/// The scopes that most clients request.
 pub const DEFAULT_SCOPES: [&str; 3] = ["openid", "profile", "email"];
 
-/// Characters that nobody takes for others, and that no way of sending a secret changes. There are 32, so that each is as likely.
+/// Characters that are hard to confuse and never need escaping. There are 32, so that a random byte
+/// selects one without bias.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// Letters of a secret: 200 bits.
+/// 40 characters hold 200 bits.
 const SECRET_LEN: usize = 40;
-/// Letters that keep a client id apart from others.
+/// The length of the random suffix that makes a client id unique.
 const ID_SUFFIX_LEN: usize = 6;
-/// Longest part of a name in a client id.
+/// Limits the part of a client id that is derived from the name.
 const MAX_ID_PREFIX_LEN: usize = 32;
 
-/// Why people cannot be sent back to an address, and what to do.
+/// Why a redirect URI cannot be registered. Each message includes a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UriRegistrationError {
     /// See [`redirect_uri::check_redirect_uri`].
     #[error("{0}: {remedy}", remedy = remedy(*.0))]
     Invalid(#[from] RedirectUriError),
-    /// Whoever may choose a part of an address can get codes for other people's accounts.
+    /// An attacker who can choose part of the URI could obtain other users' authorization codes.
     #[error("the redirect URI contains *: wildcards are not allowed, so list each URI in full")]
     Wildcard,
-    /// Everybody on the way could read the code.
+    /// An eavesdropper could read the authorization code.
     #[error(
         "the redirect URI begins with http: use https. Plain http is allowed only on localhost or \
          in a private network"
@@ -63,10 +64,10 @@ fn remedy(error: RedirectUriError) -> &'static str {
     }
 }
 
-/// Checks an address before it is registered.
+/// Checks a redirect URI before it is registered.
 ///
 /// # Errors
-/// No answer may go there.
+/// Fails if authorization responses must not be sent to the URI.
 pub fn check_redirect_uri(uri: &str) -> Result<(), UriRegistrationError> {
     if uri.contains('*') {
         return Err(UriRegistrationError::Wildcard);
@@ -80,7 +81,7 @@ pub fn check_redirect_uri(uri: &str) -> Result<(), UriRegistrationError> {
     }
 }
 
-/// Whether a host is this machine or in a private network.
+/// Returns whether a host is this machine or in a private network.
 fn is_local_host(host: &str) -> bool {
     let host = host.trim_matches(['[', ']']);
     match host.parse() {
@@ -92,14 +93,14 @@ fn is_local_host(host: &str) -> bool {
     }
 }
 
-/// A new definition, still without its name, addresses and client id.
+/// Creates a definition without a name, redirect URIs or a client id.
 pub fn new_definition(id: u64) -> Json {
     json!({
         "@class": OIDC_SERVICE_CLASS,
         "serviceId": "",
         "name": "",
         "id": id,
-        // Whoever registers an application here has decided already.
+        // The operator approves the client by registering it.
         "bypassApprovalPrompt": true,
         "generateRefreshToken": true,
         "scopes": scopes(false),
@@ -107,7 +108,7 @@ pub fn new_definition(id: u64) -> Json {
     })
 }
 
-/// The `scopes` of a new definition.
+/// Returns the `scopes` of a new definition.
 pub fn scopes(has_offline_access: bool) -> Json {
     let extra = ["groups"]
         .into_iter()
@@ -118,7 +119,7 @@ pub fn scopes(has_offline_access: bool) -> Json {
     ])
 }
 
-/// The `serviceId` for exactly these redirect URIs.
+/// Builds a `serviceId` that matches exactly these redirect URIs.
 pub fn uris_to_pattern(uris: &[String]) -> String {
     let escape_uri = |uri: &String| {
         let escaped = uri.chars().flat_map(|c| {
@@ -130,13 +131,13 @@ pub fn uris_to_pattern(uris: &[String]) -> String {
     uris.iter().map(escape_uri).collect::<Vec<_>>().join("|")
 }
 
-/// The redirect URIs in a `serviceId`, if it is a plain list of them.
+/// Returns the redirect URIs in a `serviceId`, if it is a list of literals.
 pub fn pattern_to_uris(pattern: &str) -> Option<Vec<String>> {
     pattern.split('|').map(parse_literal).collect()
 }
 
-/// Gives a definition that has a name and addresses a new client id, and a new secret. Programs on people's own machines can
-/// keep no secret, and get none; nor does an application that `is_public`.
+/// Sets a new client id and secret in a definition that already has a name and redirect URIs.
+/// Public clients get no secret, and neither do native apps, which cannot keep one.
 pub fn generate_credentials(document: &mut Json, is_public: bool, rng: &Rng) {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
     let is_native_app = pattern.split('|').all(|uri| !uri.starts_with("http"));
@@ -165,7 +166,7 @@ pub fn generate_credentials(document: &mut Json, is_public: bool, rng: &Rng) {
     }
 }
 
-/// The `attributeReleasePolicy` that tells an application these claims beside those that it asks for.
+/// Builds an `attributeReleasePolicy` that releases `claims` regardless of the requested scopes.
 pub fn release_policy(claims: &[String]) -> Json {
     json!({ "@class": RELEASE_POLICY_CLASS, "allowedAttributes": ["java.util.ArrayList", claims] })
 }
@@ -176,7 +177,7 @@ fn random_string<const N: usize>(rng: &Rng) -> String {
     characters.copied().map(char::from).collect()
 }
 
-/// What an application has to know of itself; `None` if it speaks something else.
+/// Returns the values needed to configure a client, or `None` if the service is not an OIDC client.
 pub fn describe_client(service: &RegisteredService) -> Option<OidcClient> {
     let settings = service.oidc.as_ref()?;
     Some(OidcClient {

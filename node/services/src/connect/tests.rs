@@ -1,4 +1,4 @@
-//! What operators get for an application.
+//! Tests of OIDC client registration.
 
 use super::applications::{CLIENT_PRESETS, ClientPreset};
 use super::*;
@@ -156,7 +156,7 @@ fn every_preset_renders_all_values() {
         );
         let without_secret = preset.render_settings(&client, &provider).unwrap();
         assert_eq!(without_secret, text.replace(&secret, "CLIENT-SECRET"));
-        // It would end the text of the application.
+        // The quote would end the string in the application's configuration.
         client.client_id = "a\", x: \"b".to_owned();
         assert_eq!(preset.render_settings(&client, &provider), None);
     }

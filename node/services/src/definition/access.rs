@@ -1,4 +1,4 @@
-//! Reading `accessStrategy`.
+//! Parses `accessStrategy`.
 
 use http::HeaderName;
 use jiff::tz::TimeZone;
@@ -13,7 +13,7 @@ use crate::upstream::UpstreamPolicy;
 const SUPPORTED_CLASSES: &str = "supported are Default..., TimeBased..., HttpRequest... and \
                          ChainingRegisteredServiceAccessStrategy";
 
-/// `accessStrategy`; when absent, everybody may use the application.
+/// Reads `accessStrategy`. Without one, all users may use the service.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> AccessStrategy {
     match fields.object("accessStrategy") {
         Some(policy) => read_strategy(policy),
@@ -35,7 +35,7 @@ fn read_strategy(mut policy: FieldReader<'_, '_>) -> AccessStrategy {
         }
     }
     read_common_rules(&mut policy, &mut rules);
-    // A disabled application admits nobody, whatever the other keys say.
+    // A disabled service denies all access, so unknown keys are harmless.
     policy.finish(if rules.enabled {
         UnknownKeys::Reject
     } else {
@@ -58,7 +58,7 @@ fn read_common_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) 
     policy.ignore(&["order"]);
 }
 
-/// `delegatedAuthenticationPolicy`
+/// Reads `delegatedAuthenticationPolicy`.
 fn read_upstream_policy(mut policy: FieldReader<'_, '_>) -> UpstreamPolicy {
     let providers = policy.text_list("allowedProviders").unwrap_or_default();
     let allows_all = policy.flag("permitUndefined", true) && providers.is_empty();
@@ -80,8 +80,8 @@ fn read_upstream_policy(mut policy: FieldReader<'_, '_>) -> UpstreamPolicy {
     }
 }
 
-/// Facts about a sign-in that rules in Apereo CAS see besides a person's attributes. The kind of
-/// credential is missing here, because Castor knows it, too.
+/// Attributes of the login that rules can test in Apereo CAS, but not in Castor. `credentialType`
+/// is supported, and so is not listed.
 const AUTHENTICATION_ATTRIBUTES: [&str; 13] = [
     "authenticationDate",
     "authenticationMethod",
@@ -98,8 +98,8 @@ const AUTHENTICATION_ATTRIBUTES: [&str; 13] = [
     "userAgent",
 ];
 
-/// Refuses a rule about a fact of the sign-in: it would never match, and so admit people or keep them
-/// out by mistake.
+/// Rejects a rule on an authentication attribute. It would never match, and so would grant or deny
+/// access by mistake.
 pub(super) fn reject_authentication_attribute(
     policy: &mut FieldReader<'_, '_>,
     key: &str,
@@ -155,7 +155,7 @@ fn read_attribute_rules(
     rules
 }
 
-/// `TimeBasedRegisteredServiceAccessStrategy`
+/// Reads a `TimeBasedRegisteredServiceAccessStrategy`.
 fn read_time_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
     let zone = match policy.text("zoneId") {
         None => TimeZone::UTC,
@@ -190,7 +190,7 @@ fn read_time_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
     }
 }
 
-/// `HttpRequestRegisteredServiceAccessStrategy`
+/// Reads an `HttpRequestRegisteredServiceAccessStrategy`.
 fn read_request_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules) {
     let mut add = |policy: &mut FieldReader<'_, '_>, key: &str, part: RequestPart, source: &str| {
         match Pattern::compile(source, MatchMode::Partial, true) {
@@ -232,7 +232,7 @@ fn read_request_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules)
     }
 }
 
-/// `ChainingRegisteredServiceAccessStrategy`
+/// Reads a `ChainingRegisteredServiceAccessStrategy`.
 fn read_chain(mut policy: FieldReader<'_, '_>) -> AccessStrategy {
     let mut members = Vec::new();
     policy.for_each_object("strategies", |member| members.push(read_strategy(member)));

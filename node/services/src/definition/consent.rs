@@ -1,16 +1,17 @@
-//! `consentPolicy` of a release policy. Nobody is asked for consent, but people can be told what a SAML application learns.
+//! Parses the `consentPolicy` of a release policy. Castor does not ask for consent, but can show
+//! users which attributes an SP receives.
 
 use super::ServiceProtocol;
 use super::reader::FieldReader;
 
-/// Members by which Apereo CAS leaves something out of its question.
+/// Keys that exclude something from the consent prompt in Apereo CAS.
 const EXCLUSION_KEYS: [&str; 3] = [
     "excludedAttributes",
     "includeOnlyAttributes",
     "excludedServices",
 ];
 
-/// Whether people are told; `None` if the policy leaves it to the settings.
+/// Returns whether to show the release notice, or `None` if the global setting applies.
 pub(super) fn read(policy: &mut FieldReader<'_, '_>, protocol: ServiceProtocol) -> Option<bool> {
     let mut consent = policy.object("consentPolicy")?;
     let status = consent.text("status").unwrap_or_default();

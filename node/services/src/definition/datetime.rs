@@ -1,22 +1,23 @@
-//! Reads times as definitions write them: `2026-09-01T08:00:00Z`, with an offset or a zone in
-//! brackets, without either (then in a given zone), as a date alone, or in the American format.
+//! Parses the dates and times in service definitions.
+//!
+//! Accepts ISO 8601 with or without an offset, a bracketed zone or a time of day, as well as RFC
+//! 2822 and the US format.
 
 use castor_proto::ids::WallMs;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
-/// Which end of the day a date without a time means.
+/// The time of day to assume for a date without one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DayBoundary {
-    /// Its first millisecond.
+    /// The first millisecond of the day.
     Start,
-    /// Its last.
+    /// The last millisecond of the day.
     End,
 }
 
-/// The time zone for a name, or for an offset as Java writes it: `Z`, `+2`, `+02:00`, `UTC+2`,
-/// `GMT-0330`.
+/// Parses a zone name, or an offset in Java's notation: `Z`, `+2`, `+02:00`, `UTC+2`, `GMT-0330`.
 pub(super) fn parse_zone(name: &str) -> Option<TimeZone> {
     let name = name.trim();
     TimeZone::get(name).ok().or_else(|| {
@@ -50,7 +51,7 @@ pub(super) fn parse_zone(name: &str) -> Option<TimeZone> {
     })
 }
 
-/// Reads a time; one before 1970 becomes the beginning of 1970.
+/// Parses a time, in `zone` unless it has its own. Times before 1970 are clamped to the epoch.
 pub(super) fn parse(text: &str, zone: &TimeZone, boundary: DayBoundary) -> Option<WallMs> {
     let text = text.trim();
     let timestamp = parse_absolute(text).or_else(|| {

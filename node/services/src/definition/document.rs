@@ -1,15 +1,14 @@
-//! Turns a definition back into JSON, to show it to operators: with every key of the text, even those
-//! without effect here, but without salts and secrets.
+//! Converts a parsed definition back to JSON for display. All keys are kept, even ignored ones, but
+//! salts and secrets are masked.
 
 use serde_json::{Map, Value as Json};
 
 use super::reader::DefinitionReport;
 use crate::json::{JsonNode, JsonValue};
 
-/// The keys whose values are secrets.
 const SECRET_KEYS: [&str; 3] = ["salt", "clientSecret", "clientSecrets"];
 
-/// What identifies a definition, as far as it can be read, even when the definition is refused.
+/// The identifying fields of a definition. They are available even if the definition is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DefinitionOutline {
     /// `id`
@@ -23,7 +22,7 @@ pub struct DefinitionOutline {
 }
 
 impl DefinitionOutline {
-    /// Reads the keys that are there.
+    /// Extracts the fields that are present.
     pub fn from_node(node: &JsonNode) -> Self {
         let document = to_masked_json(node);
         let text = |key: &str| document[key].as_str().map(str::to_owned);
@@ -36,7 +35,7 @@ impl DefinitionOutline {
     }
 }
 
-/// Warns of every key that is given twice; `path` is the position of the node.
+/// Warns of each duplicate key. `path` is the key path of `node`.
 pub(super) fn warn_of_duplicate_keys(node: &JsonNode, path: &str, report: &mut DefinitionReport) {
     match &node.value {
         JsonValue::Object(members) => {
@@ -56,14 +55,13 @@ pub(super) fn warn_of_duplicate_keys(node: &JsonNode, path: &str, report: &mut D
     }
 }
 
-/// Makes JSON of parsed text, without secrets.
 pub(super) fn to_masked_json(node: &JsonNode) -> Json {
     let mut json = to_json_with_secrets(node);
     mask_secrets(&mut json);
     json
 }
 
-/// Makes JSON of parsed text, for its author: with its secrets.
+/// Converts a parsed definition to JSON without masking its secrets.
 pub fn to_json_with_secrets(node: &JsonNode) -> Json {
     match &node.value {
         JsonValue::Null => Json::Null,
@@ -82,7 +80,7 @@ pub fn to_json_with_secrets(node: &JsonNode) -> Json {
     }
 }
 
-/// Replaces every secret in a definition.
+/// Replaces every secret in a definition with asterisks.
 pub fn mask_secrets(json: &mut Json) {
     match json {
         Json::Array(items) => items.iter_mut().for_each(mask_secrets),

@@ -1,4 +1,4 @@
-//! Reads how long an application's tickets, and the definition itself, are valid.
+//! Parses the expiration policies of a service's tickets and of the definition itself.
 
 use castor_proto::ids::WallMs;
 use jiff::tz::TimeZone;
@@ -7,24 +7,22 @@ use jiff::{Span, SpanRelativeTo};
 use super::datetime::{self, DayBoundary};
 use super::reader::{FieldReader, UnknownKeys};
 
-/// The lifetimes of an application; `None` where the cluster's lifetimes apply.
+/// A service's ticket lifetimes, in seconds. `None` means that the cluster's setting applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ServiceLifetimes {
-    /// Of its service tickets, in seconds, 1..=300.
+    /// The lifetime of service tickets, from 1 to 300.
     pub service_ticket: Option<u32>,
-    /// Of proxy tickets for it, in seconds, 1..=300.
+    /// The lifetime of proxy tickets for this service, from 1 to 300.
     pub proxy_ticket: Option<u32>,
-    /// Of its proxy-granting tickets, in seconds, at least 1; never longer than the session.
+    /// The lifetime of its PGTs, at least 1. A PGT never outlives its session.
     pub proxy_granting_ticket: Option<u32>,
-    /// Of a session that begins with this application, in seconds, at least 1; never longer than
-    /// the cluster's.
+    /// The lifetime of a session that starts at this service, at least 1. Capped by the cluster's
+    /// setting.
     pub session: Option<u32>,
-    /// Longest pause between two uses of such a session, in seconds, at least 1; never longer than
-    /// the cluster's.
+    /// The idle timeout of such a session, at least 1. Capped by the cluster's setting.
     pub session_idle: Option<u32>,
 }
 
-/// Reads all of them.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> ServiceLifetimes {
     let (session, session_idle) = read_session_policy(fields);
     ServiceLifetimes {
@@ -36,7 +34,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> ServiceLifetimes {
     }
 }
 
-/// Seconds, as a number or as in `PT10S`; a day has 24 hours.
+/// Parses a number of seconds, or an ISO 8601 duration such as `PT10S`. A day is 24 hours.
 pub(super) fn parse_seconds(text: &str) -> Option<u32> {
     let text = text.trim();
     let plain = text.parse::<u32>().ok();
@@ -47,7 +45,7 @@ pub(super) fn parse_seconds(text: &str) -> Option<u32> {
     })
 }
 
-/// `numberOfUses` and `timeToLive`
+/// Checks `numberOfUses` and returns `timeToLive`.
 fn read_single_use_policy(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<u32> {
     let mut policy = fields.object(key)?;
     let uses = policy.number("numberOfUses").unwrap_or(1);
@@ -67,7 +65,7 @@ fn read_single_use_policy(fields: &mut FieldReader<'_, '_>, key: &str) -> Option
     valid
 }
 
-/// `ticketGrantingTicketExpirationPolicy`: longest life and longest pause.
+/// Returns the session's maximum lifetime and idle timeout.
 fn read_session_policy(fields: &mut FieldReader<'_, '_>) -> (Option<u32>, Option<u32>) {
     let Some(mut policy) = fields.object("ticketGrantingTicketExpirationPolicy") else {
         return (None, None);
@@ -83,7 +81,6 @@ fn read_session_policy(fields: &mut FieldReader<'_, '_>) -> (Option<u32>, Option
     (lifetime, idle)
 }
 
-/// `proxyGrantingTicketExpirationPolicy`
 fn read_pgt_policy(fields: &mut FieldReader<'_, '_>) -> Option<u32> {
     let mut policy = fields.object("proxyGrantingTicketExpirationPolicy")?;
     let lifetime = read_lifetime(&mut policy, "maxTimeToLiveInSeconds");
@@ -95,7 +92,7 @@ fn read_pgt_policy(fields: &mut FieldReader<'_, '_>) -> Option<u32> {
     lifetime
 }
 
-/// Seconds of a reusable ticket; with zero the cluster's lifetime applies.
+/// Reads the lifetime of a reusable ticket, in seconds. Zero selects the cluster's setting.
 fn read_lifetime(policy: &mut FieldReader<'_, '_>, key: &'static str) -> Option<u32> {
     let text = policy.scalar(key);
     let seconds = text.as_deref().and_then(parse_seconds);
@@ -105,7 +102,7 @@ fn read_lifetime(policy: &mut FieldReader<'_, '_>, key: &'static str) -> Option<
     seconds.filter(|s| *s > 0)
 }
 
-/// `expirationPolicy` of the definition itself: the time from which it counts as disabled.
+/// Reads the time from which the definition is treated as disabled.
 pub(super) fn read_expiry(fields: &mut FieldReader<'_, '_>) -> Option<WallMs> {
     let mut policy = fields.object("expirationPolicy")?;
     let text = policy.text("expirationDate");

@@ -1,5 +1,7 @@
-//! Keys that demand a certain way to sign in, or a feature that Castor does not have. The latter are refused when
-//! ignoring them would admit people or release attributes by mistake; otherwise they lead to a warning.
+//! Parses the authentication and MFA policies, and checks for login features that Castor lacks.
+//!
+//! An unsupported feature is an error if ignoring it could grant access or release attributes by
+//! mistake, and a warning otherwise.
 
 use super::super::duo::DuoOutageMode;
 use super::super::factor_policy::{AttributeTrigger, FactorPolicy};
@@ -9,10 +11,10 @@ use super::super::pattern::{MatchMode, Pattern};
 use super::reader::{FieldReader, UnknownKeys};
 use castor_config::DuoConfig;
 
-/// Refuses such keys or warns of them; returns the handlers that are demanded.
+/// Reads the accepted authentication handlers, and reports unsupported features.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy {
     let mut handlers = read_authentication_policy(fields);
-    // The name of this key up to version 6.1.
+    // Apereo CAS used this key up to version 6.1.
     handlers
         .required
         .extend(fields.text_list("requiredHandlers").unwrap_or_default());
@@ -58,7 +60,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy {
     handlers
 }
 
-/// Settings of modules that Castor does not have: an empty or disabled one changes nothing.
+/// Warns of the settings of an Apereo module that Castor lacks, unless they are empty or disabled.
 fn check_unsupported_module(fields: &mut FieldReader<'_, '_>, key: &str) {
     let Some(mut policy) = fields.object(key) else {
         return;
@@ -81,7 +83,7 @@ fn check_unsupported_module(fields: &mut FieldReader<'_, '_>, key: &str) {
     }
 }
 
-/// `multifactorPolicy`: the second factors that the application wants.
+/// Reads `multifactorPolicy`.
 pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy {
     let mut mfa = FactorPolicy::default();
     let Some(mut policy) = fields.object("multifactorPolicy") else {
@@ -129,7 +131,7 @@ pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy 
     mfa.bypassed = policy.flag("bypassEnabled", false);
     mfa.bypass_if_missing = policy.flag("bypassIfMissingPrincipalAttribute", false);
     mfa.force = policy.flag("forceExecution", false);
-    // A remembered browser is asked for nothing, and this definition wants people to be asked each time.
+    // `forceExecution` requires MFA at every login, so a trusted browser must not skip it.
     mfa.ignore_trusted_browser = policy.flag("bypassTrustedDeviceEnabled", false) || mfa.force;
     mfa.duo.failure_mode = read_failure_mode(&mut policy, &mfa.factors);
     policy.warn_if_set(
@@ -141,7 +143,8 @@ pub(super) fn read_mfa_policy(fields: &mut FieldReader<'_, '_>) -> FactorPolicy 
     mfa
 }
 
-/// What happens while Duo does not answer. A definition without factors gets Duo from the rule for all applications.
+/// Reads the behavior during a Duo outage. It matters even if the definition lists no factors,
+/// because the global rule may require Duo.
 fn read_failure_mode(
     policy: &mut FieldReader<'_, '_>,
     factors: &[Factor],
@@ -166,7 +169,7 @@ fn read_failure_mode(
     Some(mode)
 }
 
-/// Two keys that only count together: names of attributes, and what a value must contain.
+/// Reads a pair of keys: a list of attribute names, and a pattern for their values.
 fn read_trigger(
     policy: &mut FieldReader<'_, '_>,
     [names_key, value_key]: [&'static str; 2],
@@ -185,7 +188,8 @@ fn read_trigger(
                 value: compiled.ok()?,
             })
         }
-        // Apereo CAS switches the whole demand off then, which nobody means.
+        // With only one of the keys, Apereo CAS disables the MFA requirement, which is never
+        // intended.
         (Some(_), None) => {
             policy.error_at(
                 names_key,
@@ -203,7 +207,6 @@ fn read_trigger(
     }
 }
 
-/// `authenticationPolicy`: the handlers whose people may use the application.
 fn read_authentication_policy(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy {
     let Some(mut policy) = fields.object("authenticationPolicy") else {
         return HandlerPolicy::default();
@@ -238,7 +241,7 @@ fn read_authentication_policy(fields: &mut FieldReader<'_, '_>) -> HandlerPolicy
     handlers
 }
 
-/// `properties` are kept. Some of them change how Apereo CAS behaves.
+/// Reports the `properties` that would change the behavior of Apereo CAS.
 fn check_properties(fields: &mut FieldReader<'_, '_>) {
     let line = fields.line("properties");
     let mut properties = Vec::new();

@@ -1,15 +1,15 @@
-//! Reading `logoutType` and `logoutUrl`.
+//! Parses `logoutType` and `logoutUrl`.
 
 use super::reader::{self, FieldReader};
 
-/// How the application is told of a logout.
+/// How a service is notified of a logout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogoutType {
-    /// A POST from the server.
+    /// A node posts the logout request to the service.
     BackChannel,
-    /// Through the browser.
+    /// The browser carries the logout request.
     FrontChannel,
-    /// Not at all.
+    /// The service is not notified.
     None,
 }
 

@@ -1,10 +1,9 @@
-//! One registered service, read from a JSON definition in the format of Apereo CAS.
+//! Parses a service definition in the JSON format of Apereo CAS.
 //!
-//! Existing definitions work unchanged or are refused with a message. A setting that Castor does not
-//! support and that would change who gets in or what is released is an error with line and key. A
-//! setting that only changes the appearance, or no longer has a meaning, is a warning. Castor also
-//! notes which URLs a refused or skipped definition covers: see [`DefinitionStatus`]. Nothing here reads
-//! files.
+//! An existing definition either works unchanged or is rejected with a message. An unsupported
+//! setting that affects access or attribute release is an error, reported with its line and key. A
+//! cosmetic or obsolete setting is a warning. A rejected or skipped definition still records which
+//! URLs it matches; see [`DefinitionStatus`]. This module does no file I/O.
 
 mod access;
 mod consent;
@@ -56,7 +55,7 @@ pub use reader::{DefinitionDiagnostic, DefinitionReport};
 pub use saml::FEDERATION_POLICY;
 pub use status::DefinitionStatus;
 
-/// How the ticket is sent to the application.
+/// How the ticket is sent to the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResponseType {
     /// 302 with `ticket` in the query.
@@ -68,7 +67,7 @@ pub enum ResponseType {
 }
 
 impl ResponseType {
-    /// Reads the protocol's `method` and the definition's `responseType`, in upper or lower case.
+    /// Parses the `method` parameter or a definition's `responseType`, ignoring case.
     pub fn parse(text: &str) -> Option<Self> {
         [
             ("get", Self::Redirect),
@@ -81,7 +80,7 @@ impl ResponseType {
     }
 }
 
-/// What `serviceId` is compared with, and how.
+/// How a service URL is matched against a definition.
 #[derive(Debug, Clone)]
 enum ServiceMatcher {
     Pattern(Pattern),
@@ -101,18 +100,17 @@ impl ServiceMatcher {
 /// A registered service.
 #[derive(Clone)]
 pub struct RegisteredService {
-    /// Whether it is in force, or only keeps other definitions from the URLs that it covers.
+    /// Whether the definition is usable, or only keeps other definitions from serving its URLs.
     pub status: DefinitionStatus,
-    /// The protocol of its applications.
+    /// The protocol that the service uses.
     pub protocol: ServiceProtocol,
-    /// The terms for service providers; there are some when it is in force and for SAML 2.
+    /// The SP settings. Present in a valid SAML 2 definition.
     pub saml: Option<Arc<SpSettings>>,
-    /// The terms for clients; there are some when it is in force and for OpenID Connect or OAuth 2.
+    /// The client settings. Present in a valid OIDC or OAuth 2 definition.
     pub oidc: Option<Arc<OidcClientSettings>>,
-    /// Unique number.
+    /// The unique id of the definition.
     pub id: i64,
-    /// A name for people; at most 255 characters. Without one in the definition, its description or
-    /// pattern.
+    /// The display name, at most 255 characters. Defaults to the description or the pattern.
     pub name: String,
     /// The pattern as written, for service URLs or for entity ids.
     pub service_id: String,
@@ -120,11 +118,11 @@ pub struct RegisteredService {
     pub evaluation_order: i32,
     /// Shown on the login page.
     pub description: Option<String>,
-    /// Picture shown on the login page: an https URL or a path below `/cas`.
+    /// The image on the login page: an https URL or a path below `/cas`.
     pub logo: Option<String>,
-    /// Name of the theme of its login pages, among `web.themes`.
+    /// The theme of the login pages, one of `web.themes`.
     pub theme: Option<String>,
-    /// Link for people who want to know more.
+    /// Link to more information about the service.
     pub information_url: Option<String>,
     /// Link to a privacy statement.
     pub privacy_url: Option<String>,
@@ -132,29 +130,29 @@ pub struct RegisteredService {
     pub response_type: Option<ResponseType>,
     /// Replaces the service URL as the target of the redirect.
     pub redirect_url: Option<String>,
-    /// How the application is told of a logout.
+    /// How the service is notified of a logout.
     pub logout_type: LogoutType,
-    /// Where logout requests go, when not to the service URL.
+    /// Where logout requests are sent instead of the service URL.
     pub logout_urls: Vec<String>,
-    /// The application's own lifetimes.
+    /// Ticket lifetimes that override the defaults.
     pub lifetimes: ServiceLifetimes,
-    /// What the application learns.
+    /// Which attributes the service receives.
     pub release: AttributeRelease,
-    /// Who gets in.
+    /// Who may use the service.
     pub access: AccessStrategy,
-    /// The handlers whose people may use it.
+    /// The authentication handlers that the service accepts.
     pub handlers: HandlerPolicy,
-    /// The second factors that it wants.
+    /// The MFA requirements.
     pub factors: FactorPolicy,
-    /// The user name that the application gets.
+    /// Produces the user name that the service receives.
     pub username: UsernameProvider,
-    /// Whether an existing session is enough.
+    /// When the service accepts an existing SSO session.
     pub participation: SsoParticipation,
-    /// Whether it may proxy.
+    /// Whether the service may proxy.
     pub proxy: ProxyPolicy,
-    /// The time from which it is refused.
+    /// When the definition expires.
     pub expires: Option<WallMs>,
-    /// The definition as it was written, including keys without effect here, without secrets.
+    /// The definition as written, including ignored keys, with secrets masked.
     pub document: serde_json::Value,
     public_key: Option<PublicKeyLocation>,
     key: Option<ServicePublicKey>,
@@ -167,7 +165,7 @@ impl fmt::Debug for RegisteredService {
     }
 }
 
-/// Where an application's public key is.
+/// The location of a service's public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicKeyLocation {
     /// Absolute path of the file.
@@ -176,7 +174,7 @@ pub struct PublicKeyLocation {
     pub line: u32,
 }
 
-/// Whether Apereo CAS would run a text as a script.
+/// Returns whether Apereo CAS would run this value as a script.
 fn is_script(text: &str) -> bool {
     let text = text.trim();
     let inline = text
@@ -193,21 +191,21 @@ fn is_script(text: &str) -> bool {
 }
 
 impl RegisteredService {
-    /// Reads a definition that is to be in force; errors and warnings go to `report`.
+    /// Parses a definition, and adds errors and warnings to `report`.
     ///
-    /// Returns `None` when the report has errors, and for an application that uses another protocol.
+    /// Returns `None` if there are errors or the protocol is not supported.
     pub fn parse(text: &str, report: &mut DefinitionReport) -> Option<Self> {
         Self::parse_lenient(text, report)
             .filter(|service| service.status == DefinitionStatus::Valid)
     }
 
-    /// Reads a definition as far as possible; its standing says whether it can be used. `None` when
-    /// the URLs that it covers cannot be found out.
+    /// Parses as much of a definition as possible. Its `status` shows whether it is usable. Returns
+    /// `None` if the URLs that it matches cannot be determined.
     pub fn parse_lenient(text: &str, report: &mut DefinitionReport) -> Option<Self> {
         Self::from_parse_result(text, &json::parse(text), report)
     }
 
-    /// The same for a text that was parsed elsewhere.
+    /// Like `parse_lenient`, for text that has already been through a parser.
     pub(super) fn from_parse_result(
         text: &str,
         parsed: &Result<JsonNode, JsonError>,
@@ -224,8 +222,8 @@ impl RegisteredService {
         }
     }
 
-    /// The replacement for a definition whose text is broken; `None` when the URLs that it covers cannot
-    /// be found out.
+    /// Builds a placeholder for a definition with a syntax error. Returns `None` if the URLs that
+    /// it matches cannot be determined.
     pub(super) fn from_malformed(text: &str) -> Option<Self> {
         status::placeholder_from_text(text)
     }
@@ -315,13 +313,13 @@ impl RegisteredService {
         Some(service)
     }
 
-    /// The one SAML application that it is for, if it has its metadata.
+    /// Returns the SP's entity id, if the definition embeds its metadata.
     pub fn entity_id(&self) -> Option<&str> {
         let uploaded = self.saml.as_ref()?.metadata.uploaded()?;
         Some(&uploaded.entity_id)
     }
 
-    /// The client id that it is for, also when it is refused.
+    /// Returns the client id, even if the definition was rejected.
     pub fn client_id(&self) -> Option<&str> {
         match &self.oidc {
             Some(settings) => Some(&settings.client_id),
@@ -330,12 +328,13 @@ impl RegisteredService {
         }
     }
 
-    /// Of two definitions with one client id, the one with the lower value counts: the older one, as far as ids tell.
+    /// Orders definitions that share a client id. The lowest value wins, which is the oldest if ids
+    /// are assigned in order.
     pub(super) fn client_precedence(&self) -> (i64, bool) {
         (self.id, self.status != DefinitionStatus::Valid)
     }
 
-    /// Reports values that do not fit together.
+    /// Reports settings that contradict each other.
     fn check_consistency(&mut self, fields: &mut FieldReader<'_, '_>) {
         if self.id < 0 {
             fields.error_at("id", "must be a number from 0 upwards");
@@ -387,8 +386,7 @@ impl RegisteredService {
         }
     }
 
-    /// The name by which definitions with the same `evaluationOrder` are sorted: as written, but in
-    /// one case.
+    /// Returns the lowercase name, which orders definitions with the same `evaluationOrder`.
     pub(super) fn sort_name(&self) -> String {
         match &self.document["name"] {
             serde_json::Value::String(name) => name.to_lowercase(),
@@ -397,7 +395,6 @@ impl RegisteredService {
         }
     }
 
-    /// Whether anything is encrypted for the application.
     fn uses_encryption(&self) -> bool {
         let encrypted = |policy: &super::release::ReleasePolicy| {
             matches!(policy.selection, AttributeSelection::Encrypted(_))
@@ -405,13 +402,13 @@ impl RegisteredService {
         self.username.encrypt || self.release.policies.iter().any(encrypted)
     }
 
-    /// The place of its public key, when something is encrypted for it; the code that reads files
-    /// must then pass the key to [`Self::set_key`].
+    /// Returns the location of the public key, if the service uses encryption. The caller must load
+    /// the key and pass it to [`Self::set_key`].
     pub fn required_key(&self) -> Option<&PublicKeyLocation> {
         self.public_key.as_ref().filter(|_| self.uses_encryption())
     }
 
-    /// Sets its public key.
+    /// Sets the service's public key.
     pub fn set_key(&mut self, key: ServicePublicKey) {
         self.key = Some(key);
     }
@@ -420,15 +417,16 @@ impl RegisteredService {
         self.key.as_ref()
     }
 
-    /// What this service learns about a principal; `service` is its URL without `;jsessionid`, or its entity id. `None` when the
-    /// definition cannot make a user name for this principal; treat it as a refusal.
+    /// Returns the user name and attributes that this service receives. `service` is its URL
+    /// without `;jsessionid`, or its entity id. Returns `None` if no user name can be produced, in
+    /// which case the caller must deny access.
     pub fn release(&self, principal: &User, service: &str) -> Option<ReleasedAttributes> {
         let principal = &self.factors.duo.apply_phantom_mode(self.id, principal);
         self.release
             .release_to(principal, &self.username, (service, self.key()), None)
     }
 
-    /// The same for a SAML application whose metadata is known.
+    /// Like `release`, for an SP whose metadata is known.
     pub fn release_to_sp(
         &self,
         principal: &User,
@@ -439,10 +437,10 @@ impl RegisteredService {
             .release_to(principal, &self.username, service, Some(provider))
     }
 
-    /// The protocol with which browsers come in to it.
+    /// Returns the protocol that browsers use to log in to this service.
     pub fn login_protocol(&self) -> Option<AccessProtocol> {
         match self.protocol {
-            // Castor's own pages have no definition, and ids below 0.
+            // Castor's own pages have negative ids and no definition.
             _ if self.id < 0 => None,
             ServiceProtocol::Cas => Some(AccessProtocol::Cas),
             ServiceProtocol::Saml => Some(AccessProtocol::Saml),
@@ -451,19 +449,19 @@ impl RegisteredService {
         }
     }
 
-    /// Whether the definition is in force, enabled and not expired.
+    /// Returns whether the definition is valid, enabled and not expired.
     pub fn is_active(&self, now: WallMs) -> bool {
         self.status == DefinitionStatus::Valid
             && self.expires.is_none_or(|expires| now < expires)
             && self.access.is_enabled()
     }
 
-    /// Whether the service may be used at all with such a request.
+    /// Returns whether the service is active and allows this request, regardless of the user.
     pub fn allows_request(&self, request: &AccessRequest<'_>) -> bool {
         self.is_active(request.now) && self.access.allows_request(request)
     }
 
-    /// Whether a principal from this handler may use this service with such a request.
+    /// Decides whether a user who was authenticated by `handler` may use this service.
     pub fn check_access(
         &self,
         principal: &User,
@@ -486,7 +484,7 @@ impl RegisteredService {
         }
     }
 
-    /// All conditions of its rules.
+    /// Returns the attribute conditions of all policies.
     pub fn conditions(&self) -> impl Iterator<Item = AttributeCondition<'_>> {
         let triggers = self.factors.trigger.iter().chain(&self.factors.bypass);
         let others = self
@@ -499,7 +497,7 @@ impl RegisteredService {
             .chain(others)
     }
 
-    /// Whether an existing session is enough; otherwise the person must sign in again.
+    /// Returns whether the service accepts an existing session. If not, the user must log in again.
     pub fn accepts_session(&self, session: &SessionFacts<'_>) -> bool {
         let forces_login = self.factors.force
             && !self
@@ -512,17 +510,17 @@ impl RegisteredService {
             && self.participation.accepts(session)
     }
 
-    /// Whether matching a URL may need many steps.
+    /// Returns whether the pattern needs the backtracking engine, which can be slow.
     pub fn backtracks(&self) -> bool {
         matches!(&self.matcher, ServiceMatcher::Pattern(pattern) if pattern.backtracks())
     }
 
-    /// Whether the URLs that it covers are decided by `serviceId` alone, as a pattern.
+    /// Returns whether `serviceId` is matched as a regular expression.
     pub(super) fn is_pattern(&self) -> bool {
         matches!(&self.matcher, ServiceMatcher::Pattern(_))
     }
 
-    /// Sets of literals, in lower case: every URL that it covers contains at least one literal of
+    /// Returns sets of lowercase literals. Every matching URL contains at least one literal from
     /// each set.
     pub(super) fn required_literals(&self) -> Cow<'_, [LiteralSet]> {
         let text = match &self.matcher {
@@ -538,10 +536,10 @@ impl RegisteredService {
         vec![vec![literal]].into()
     }
 
-    /// Whether this definition covers a service URL.
+    /// Returns whether this definition matches a service URL.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] when the pattern cannot be decided within its limits; treat it as a refusal.
+    /// [`UndecidableMatchError`] if matching exceeds its limits. The caller must then deny access.
     pub fn matches(&self, url: &str) -> Result<bool, UndecidableMatchError> {
         match &self.matcher {
             ServiceMatcher::Pattern(pattern) => pattern.matches(url),
@@ -555,8 +553,8 @@ impl RegisteredService {
         }
     }
 
-    /// Whether the definition covers a service URL and also names its host. Then its author meant
-    /// this very host, and nobody can put another one in its place.
+    /// Returns whether the definition matches `url` and spells out its host, so that an attacker
+    /// cannot substitute another host.
     pub fn pins_host(&self, url: &str) -> bool {
         self.matches(url) == Ok(true)
             && match &self.matcher {
@@ -568,8 +566,8 @@ impl RegisteredService {
             }
     }
 
-    /// Whether all URLs that it covers are on one host, which it names. For service providers, a list of entity ids is as
-    /// narrow.
+    /// Returns whether all matching URLs are on one literal host. For SPs, a list of entity ids
+    /// also qualifies.
     pub(super) fn is_single_host(&self) -> bool {
         let is_list = self.protocol == ServiceProtocol::Saml && self.is_bounded();
         is_list
@@ -582,17 +580,19 @@ impl RegisteredService {
             }
     }
 
-    /// Whether it is for a protocol that Castor does not serve, or another definition has the same id.
+    /// Returns whether the definition is skipped, because of an unsupported protocol or a duplicate
+    /// id.
     pub fn is_skipped(&self) -> bool {
         self.status == DefinitionStatus::Skipped
     }
 
-    /// Whether it compares URLs character by character.
+    /// Returns whether `serviceId` is matched as a literal string.
     pub(super) fn is_literal(&self) -> bool {
         matches!(&self.matcher, ServiceMatcher::Literal { .. })
     }
 
-    /// Whether its pattern covers only one URL, so that a query or another page is excluded. An entity id is never longer.
+    /// Returns whether a CAS pattern matches only a fixed URL, and so excludes queries and other
+    /// pages. For entity ids that is normal.
     pub fn matches_single_url(&self) -> bool {
         self.protocol == ServiceProtocol::Cas && self.is_bounded()
     }
@@ -601,8 +601,8 @@ impl RegisteredService {
         matches!(&self.matcher, ServiceMatcher::Pattern(pattern) if pattern.is_bounded())
     }
 
-    /// Whether its applications get logout requests at their service URLs, and some of these have a
-    /// host that it does not name: such an application is not told when its address is private.
+    /// Returns whether logout requests go to service URLs whose host the pattern leaves open. Such
+    /// requests are not sent to private addresses.
     pub fn has_unpinned_logout_host(&self) -> bool {
         self.protocol == ServiceProtocol::Cas
             && self.logout_type == LogoutType::BackChannel
@@ -617,15 +617,15 @@ impl RegisteredService {
     }
 }
 
-/// A prefix, as a pattern that consists of literal characters only.
+/// Compiles a pattern that matches everything with a literal prefix.
 fn prefix_pattern(prefix: &str) -> Option<Pattern> {
     Pattern::compile(&format!("\\Q{prefix}\\E.*"), MatchMode::Full, true).ok()
 }
 
-/// Most characters of a description that is used as a name.
+/// Limits a description that is used as the name.
 const MAX_FALLBACK_NAME_CHARS: usize = 100;
 
-/// `name`; `None` when it is empty, which Apereo CAS takes.
+/// Reads `name`. Returns `None` if it is empty, which Apereo CAS allows.
 fn read_name(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     if fields.is_blank("name") {
         let message = "is empty: users see the description, or else serviceId";
@@ -636,7 +636,7 @@ fn read_name(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     fields.required_text("name", 255)
 }
 
-/// A text without the blanks at its ends, which are a typing mistake: no URL has them.
+/// Reads a string and trims it. No URL has surrounding spaces, so they are a typo.
 fn read_trimmed(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<String> {
     let text = fields.required_text(key, super::pattern::MAX_PATTERN_BYTES)?;
     let trimmed = text.trim();
@@ -687,7 +687,6 @@ fn read_matcher(
     }
 }
 
-/// `publicKey`
 fn read_public_key(fields: &mut FieldReader<'_, '_>) -> Option<PublicKeyLocation> {
     let mut key = fields.object("publicKey")?;
     let line = key.line("location");

@@ -1,11 +1,11 @@
-//! Reading `singleSignOnParticipationPolicy`.
+//! Parses `singleSignOnParticipationPolicy`.
 
 use super::is_script;
 use super::reader::{FieldReader, UnknownKeys};
 use crate::participation::SsoParticipation;
 use crate::pattern::{MatchMode, Pattern};
 
-/// `singleSignOnParticipationPolicy`; when absent, every session is enough.
+/// Reads the policy. Without one, the service accepts any session.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SsoParticipation {
     match fields.object("singleSignOnParticipationPolicy") {
         Some(policy) => read_policy(policy),
@@ -48,7 +48,7 @@ fn read_policy(mut policy: FieldReader<'_, '_>) -> SsoParticipation {
         );
     }
     policy.ignore(&["order"]);
-    // Then no session is enough, whatever the other keys say.
+    // `Never` accepts no session, so unknown keys are harmless.
     let is_strictest = matches!(participation, SsoParticipation::Never);
     policy.finish(if is_strictest {
         UnknownKeys::Warn
@@ -58,7 +58,7 @@ fn read_policy(mut policy: FieldReader<'_, '_>) -> SsoParticipation {
     participation
 }
 
-/// `timeUnit` and `timeValue` in milliseconds; `None` when the time is not positive.
+/// Reads `timeUnit` and `timeValue`. Returns `None` unless the value is positive.
 fn read_max_age_ms(policy: &mut FieldReader<'_, '_>) -> Option<u64> {
     let unit = match policy.text("timeUnit").as_deref() {
         None | Some("SECONDS") => 1000,

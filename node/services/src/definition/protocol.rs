@@ -1,19 +1,19 @@
-//! Which protocol a definition is for. Its class says so.
+//! Determines a definition's protocol from its `@class`.
 
 use super::reader;
 
-/// The protocol of the applications that a definition is for.
+/// The protocol that a registered service uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceProtocol {
     /// CAS.
     Cas,
-    /// SAML 2: the definition is for service providers and covers their entity ids.
+    /// SAML 2. The definition matches the entity ids of SPs.
     Saml,
     /// OpenID Connect.
     Oidc,
     /// OAuth 2 without OpenID Connect.
     OAuth,
-    /// One that Castor does not serve; the text says what the application is.
+    /// A protocol that Castor does not support, with a description for messages.
     Unsupported(&'static str),
     /// The class is missing or unknown.
     Unknown,
@@ -38,7 +38,7 @@ const UNSUPPORTED_CLASSES: [(&str, &str); 1] = [(
 )];
 
 impl ServiceProtocol {
-    /// The protocol for a complete `@class`.
+    /// Returns the protocol for a fully qualified class name.
     pub fn from_class(class: &str) -> Self {
         if CAS_CLASSES.contains(&class) {
             return Self::Cas;
@@ -64,12 +64,12 @@ impl ServiceProtocol {
         supported.map_or_else(unsupported, |(_, protocol)| *protocol)
     }
 
-    /// Whether applications have a client id, and `serviceId` is for redirect URIs.
+    /// Returns whether services have a client id, in which case `serviceId` matches redirect URIs.
     pub fn has_clients(self) -> bool {
         matches!(self, Self::Oidc | Self::OAuth)
     }
 
-    /// Its name in one word.
+    /// Returns the short, lowercase name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cas => "cas",
@@ -82,7 +82,6 @@ impl ServiceProtocol {
     }
 }
 
-/// The message about a definition for another protocol.
 pub(super) fn skipped_message(description: &str) -> String {
     format!(
         "is {description}: Castor serves CAS, SAML 2, OpenID Connect and OAuth 2, so it skips this \
@@ -91,7 +90,6 @@ pub(super) fn skipped_message(description: &str) -> String {
     )
 }
 
-/// Why a class of definitions is refused.
 pub(super) fn unknown_class_message(class: &str) -> String {
     if class.is_empty() {
         return "is missing; write org.apereo.cas.services.CasRegisteredService".to_owned();
@@ -103,7 +101,7 @@ pub(super) fn unknown_class_message(class: &str) -> String {
     )
 }
 
-/// What to write in place of a class name of CAS 4.
+/// Returns the warning for a class name from CAS 4.
 pub(super) fn legacy_class_message(protocol: ServiceProtocol) -> &'static str {
     match protocol {
         ServiceProtocol::Saml => {

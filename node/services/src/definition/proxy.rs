@@ -1,10 +1,10 @@
-//! Reading `proxyPolicy`.
+//! Parses `proxyPolicy`.
 
 use super::reader::{FieldReader, UnknownKeys};
 use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 use crate::proxy::ProxyPolicy;
 
-/// `proxyPolicy`; when absent, the application may not proxy.
+/// Reads the policy. Without one, the service may not proxy.
 pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> ProxyPolicy {
     let Some(mut policy) = fields.object("proxyPolicy") else {
         return ProxyPolicy::Refuse;
@@ -12,7 +12,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> ProxyP
     let mut unknown_keys = UnknownKeys::Reject;
     let parsed = match policy.short_class().as_str() {
         "RefuseRegisteredServiceProxyPolicy" => {
-            // No unknown key can allow more than a policy that refuses everything.
+            // This policy refuses everything, so unknown keys are harmless.
             unknown_keys = UnknownKeys::Warn;
             ProxyPolicy::Refuse
         }

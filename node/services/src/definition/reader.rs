@@ -1,8 +1,9 @@
-//! Reads the keys of a definition, and reports every finding with its line and key.
+//! Typed access to the keys of a definition. Errors and warnings are reported with their line and
+//! key.
 //!
-//! Accepts what Apereo's reader accepts: typed collections such as `["java.util.ArrayList", [..]]`,
-//! maps with an `@class`, numbers and booleans in quotes, and `null` for an absent value. Keys that
-//! the program did not read are reported at the end.
+//! Accepts the same input as Apereo CAS: typed collections such as `["java.util.ArrayList", [..]]`,
+//! maps with an `@class`, quoted numbers and booleans, and `null` for an absent value. Keys that
+//! were never read are reported at the end.
 
 use crate::json::{JsonMember, JsonNode, JsonValue};
 use castor_url::Url;
@@ -32,12 +33,12 @@ impl std::fmt::Display for DefinitionDiagnostic {
     }
 }
 
-/// The findings about a definition.
+/// The errors and warnings for one definition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DefinitionReport {
-    /// Because of these the definition cannot be used.
+    /// Problems that make the definition unusable.
     pub errors: Vec<DefinitionDiagnostic>,
-    /// The definition can be used, but its author should know these.
+    /// Problems that leave the definition usable.
     pub warnings: Vec<DefinitionDiagnostic>,
 }
 
@@ -51,7 +52,7 @@ impl DefinitionReport {
         });
     }
 
-    /// Puts findings in the order of the lines.
+    /// Sorts the diagnostics by line.
     pub(super) fn sort(&mut self) {
         self.errors.sort_by_key(|diagnostic| diagnostic.line);
         self.warnings.sort_by_key(|diagnostic| diagnostic.line);
@@ -67,21 +68,21 @@ impl DefinitionReport {
     }
 }
 
-/// The packages of Apereo CAS's classes, today and until version 4.
+/// The package of Apereo CAS, and the one it had up to version 4.
 const APEREO_PACKAGES: [&str; 2] = ["org.apereo.cas", "org.jasig.cas"];
 
 /// How unknown keys are treated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnknownKeys {
-    /// Warn, but refuse a key whose name looks like a policy.
+    /// Reject keys that are named like a policy, and warn of the others.
     RejectPolicies,
-    /// Warn, whatever the name: no key here can admit more people or release more.
+    /// Only warn. Used where no key could grant more access or release more attributes.
     Warn,
-    /// Refuse: inside a policy every key may decide who gets in.
+    /// Reject all. Used inside policies, where any key may affect access.
     Reject,
 }
 
-/// The keys of one object; each is marked once it was read.
+/// Reads the members of one object, and tracks which have been read.
 pub(super) struct FieldReader<'n, 'r> {
     path: String,
     line: u32,
@@ -90,7 +91,8 @@ pub(super) struct FieldReader<'n, 'r> {
 }
 
 impl<'n, 'r> FieldReader<'n, 'r> {
-    /// The document itself; reports and returns `None` when it is not an object.
+    /// Creates a reader for the root. Reports an error and returns `None` if the root is not an
+    /// object.
     pub(super) fn from_document(
         node: &'n JsonNode,
         report: &'r mut DefinitionReport,
@@ -126,7 +128,8 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         (member.node.value != JsonValue::Null).then_some(*member)
     }
 
-    /// A key that is a misspelling of another one: ignoring it could admit people by mistake.
+    /// Finds a key that differs from `key` only in case or spaces. Ignoring it could grant access
+    /// by mistake.
     fn find_misspelled(&mut self, key: &str) -> Option<usize> {
         let is_candidate =
             |(m, used): &(&JsonMember, bool)| !used && keys_match_loosely(&m.key, key);
@@ -165,13 +168,13 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         self.report.error(member.node.line, &path, &message);
     }
 
-    /// The complete `@class`.
+    /// Reads the fully qualified `@class`.
     pub(super) fn class(&mut self) -> Option<String> {
         self.text("@class")
     }
 
-    /// The last part of the `@class`; empty when it is missing. Classes of foreign packages keep
-    /// their full name, so that they cannot be confused with Apereo's.
+    /// Reads `@class` without its package, or an empty string if it is missing. Third-party classes
+    /// keep their package, so that they cannot be mistaken for Apereo's.
     pub(super) fn short_class(&mut self) -> String {
         let class = self.class().unwrap_or_default();
         let (package, short) = class.rsplit_once('.').unwrap_or(("", &class));
@@ -182,7 +185,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// Refuses the object because of its class, and says how to correct it.
+    /// Reports an unsupported or missing class.
     pub(super) fn unsupported_class(&mut self, class: &str, remedy: &str) {
         let message = if class.is_empty() {
             format!("is missing; {remedy}")
@@ -192,7 +195,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         self.error_at("@class", &message);
     }
 
-    /// Whether a text is there but consists of blanks only.
+    /// Returns whether the value is an empty or whitespace-only string.
     pub(super) fn is_blank(&self, key: &str) -> bool {
         let entry = self.members.iter().find(|(m, _)| m.key == key);
         entry.is_some_and(
@@ -200,8 +203,8 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         )
     }
 
-    /// A text; `None` when absent, empty or of another type (which is reported). A number without quotes
-    /// counts as text.
+    /// Reads a string or a number as text. Returns `None` if it is absent or blank, or has another
+    /// type, which is an error.
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
         let member = self.member(key)?;
         match &member.node.value {
@@ -215,7 +218,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// A text, number or boolean, as text.
+    /// Reads a string, number or boolean as text.
     pub(super) fn scalar(&mut self, key: &str) -> Option<String> {
         let member = self.member(key)?;
         let text = to_text(&member.node);
@@ -225,7 +228,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         text.filter(|text| !text.trim().is_empty())
     }
 
-    /// A text that must be there, of at most `max` bytes.
+    /// Reads a required string of at most `max` bytes.
     pub(super) fn required_text(&mut self, key: &str, max: usize) -> Option<String> {
         let error_count = self.report.errors.len();
         let text = self.text(key);
@@ -249,7 +252,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         text
     }
 
-    /// The member `salt`. It is used as written, because identifiers may already depend on every character.
+    /// Reads `salt` verbatim, because existing identifiers may depend on every character.
     pub(super) fn salt(&mut self) -> String {
         let salt = self.required_text("salt", 1024).unwrap_or_default();
         if let Some(invisible) = castor_util::text::find_invisible(&salt) {
@@ -263,7 +266,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         salt
     }
 
-    /// A whole number, with or without quotes.
+    /// Reads an integer, which may be quoted.
     pub(super) fn number(&mut self, key: &str) -> Option<i64> {
         let member = self.member(key)?;
         let parsed = match &member.node.value {
@@ -276,7 +279,6 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         parsed
     }
 
-    /// A whole number that must be there.
     pub(super) fn required_number(&mut self, key: &str) -> Option<i64> {
         let error_count = self.report.errors.len();
         let number = self.number(key);
@@ -286,7 +288,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         number
     }
 
-    /// `evaluationOrder`, 0 when absent.
+    /// Reads `evaluationOrder`, which defaults to 0.
     pub(super) fn evaluation_order(&mut self) -> i32 {
         let order = self.number("evaluationOrder").unwrap_or(0);
         i32::try_from(order).unwrap_or_else(|_| {
@@ -295,7 +297,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         })
     }
 
-    /// A boolean, with or without quotes.
+    /// Reads a boolean, which may be quoted.
     pub(super) fn flag(&mut self, key: &str, default: bool) -> bool {
         let Some(member) = self.member(key) else {
             return default;
@@ -311,7 +313,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// An http or https URL.
+    /// Reads an http or https URL.
     pub(super) fn web_url(&mut self, key: &str) -> Option<String> {
         let url = self.text(key)?;
         if is_web_url(&url) {
@@ -321,7 +323,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         None
     }
 
-    /// A nested object.
+    /// Returns a reader for a nested object.
     pub(super) fn object(&mut self, key: &str) -> Option<FieldReader<'n, '_>> {
         let member = self.member(key)?;
         let path = self.key_path(key);
@@ -334,7 +336,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// A list of texts, plain or typed; `None` when absent.
+    /// Reads a plain or typed list of strings.
     pub(super) fn text_list(&mut self, key: &str) -> Option<Vec<String>> {
         let member = self.member(key)?;
         let list = to_text_list(&member.node);
@@ -344,7 +346,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         list
     }
 
-    /// A map from a name to texts; `None` when absent.
+    /// Reads a map from names to lists of strings.
     pub(super) fn text_map(&mut self, key: &str) -> Option<Vec<(String, Vec<String>)>> {
         let member = self.member(key)?;
         let map = match &member.node.value {
@@ -361,7 +363,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         map
     }
 
-    /// Calls a function for each object of a list, plain or typed.
+    /// Calls `read` for each object in a plain or typed list.
     pub(super) fn for_each_object(&mut self, key: &str, mut read: impl FnMut(FieldReader<'n, '_>)) {
         let Some(member) = self.member(key) else {
             return;
@@ -379,7 +381,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// Calls a function for each member of an object; the members are objects, too.
+    /// Calls `read` for each entry in a map of objects.
     pub(super) fn for_each_entry(
         &mut self,
         key: &str,
@@ -411,18 +413,18 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// Whether a key is there and has a value; does not mark it as read.
+    /// Returns whether a key has a non-empty value, without marking it as read.
     pub(super) fn is_set(&self, key: &str) -> bool {
         let entry = self.members.iter().find(|(m, _)| m.key == key);
         entry.is_some_and(|(m, _)| has_value(&m.node))
     }
 
-    /// The line of a key, for later findings.
+    /// Returns the line of a key, for later diagnostics.
     pub(super) fn line(&self, key: &str) -> u32 {
         self.line_of(key)
     }
 
-    /// Warns of a key that is there and has a value.
+    /// Reports a warning if a key has a non-empty value.
     pub(super) fn warn_if_set(&mut self, key: &str, message: &str) {
         if self.member(key).is_some_and(|m| has_value(&m.node)) {
             self.warn_at(key, message);
@@ -448,7 +450,7 @@ impl<'n, 'r> FieldReader<'n, 'r> {
         }
     }
 
-    /// Refuses a key that is there and has a value.
+    /// Reports an error if a key has a non-empty value.
     pub(super) fn reject_if_set(&mut self, key: &str, remedy: &str) {
         let is_set = self.member(key).is_some_and(|m| has_value(&m.node));
         if is_set {
@@ -486,26 +488,25 @@ impl<'n, 'r> FieldReader<'n, 'r> {
     }
 }
 
-/// Whether a package of classes is Apereo's.
 pub(super) fn is_apereo_package(package: &str) -> bool {
     APEREO_PACKAGES
         .iter()
         .any(|prefix| package.starts_with(prefix))
 }
 
-/// Whether a key differs from another one only in upper and lower case or in blanks around it.
+/// Compares keys, ignoring case and surrounding spaces.
 pub(super) fn keys_match_loosely(actual: &str, key: &str) -> bool {
     actual.trim().eq_ignore_ascii_case(key)
 }
 
-/// Whether a URL is http or https, without user, control characters or blanks.
+/// Returns whether a URL is http or https, and has no user info, control characters or whitespace.
 pub(super) fn is_web_url(url: &str) -> bool {
     let is_plain = |url: Url<'_>| url.user_info().is_none() && !url.rest().starts_with('\\');
     Url::parse_web(url).is_some_and(is_plain)
         && !url.chars().any(|c| c.is_control() || c.is_whitespace())
 }
 
-/// The absolute path that a location names, written plainly or as a `file:` URL.
+/// Extracts an absolute path from a plain path or a `file:` URL.
 pub(super) fn local_path(location: &str) -> Option<&str> {
     let path = location.strip_prefix("file:").unwrap_or(location);
     let path = path.strip_prefix("//").unwrap_or(path);
@@ -525,7 +526,7 @@ fn has_value(node: &JsonNode) -> bool {
     }
 }
 
-/// The items of a list, plain or typed as in `["java.util.ArrayList", [..]]`.
+/// Returns the items of a plain list, or of a typed one such as `["java.util.ArrayList", [..]]`.
 fn as_list(node: &JsonNode) -> Option<&[JsonNode]> {
     let JsonValue::Array(items) = &node.value else {
         return None;
@@ -539,7 +540,7 @@ fn as_list(node: &JsonNode) -> Option<&[JsonNode]> {
     Some(items)
 }
 
-/// A list of texts, or a single text. Numbers and booleans count as text.
+/// Converts a list of scalars, or a single scalar, to strings.
 fn to_text_list(node: &JsonNode) -> Option<Vec<String>> {
     match as_list(node) {
         Some(items) => items.iter().map(to_text).collect(),

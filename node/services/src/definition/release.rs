@@ -1,4 +1,4 @@
-//! Reading `attributeReleasePolicy`.
+//! Parses `attributeReleasePolicy`.
 
 use super::reader::{FieldReader, UnknownKeys};
 use super::{ServiceProtocol, is_script, oidc, saml};
@@ -18,7 +18,7 @@ const SUPPORTED_SAML_CLASSES: &str = "supported are the policies of CAS services
     AuthnRequestRequesterId, EduPersonTargetedId and \
     PatternMatchingEntityIdAttributeReleasePolicy";
 
-/// `attributeReleasePolicy`; when absent, no attribute is released.
+/// Reads the policy. Without one, no user attributes are released.
 pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
     protocol: ServiceProtocol,
@@ -67,7 +67,7 @@ fn read_chain(
     if members.is_empty() {
         policy.error_at("policies", "is empty; name at least one policy");
     }
-    // A stable sort: equal ones stay in the order of the text.
+    // The sort is stable, so policies with equal `order` keep their written order.
     members.sort_by_key(|(order, _)| *order);
     release.policies = members.into_iter().map(|(_, policy)| policy).collect();
     release.authentication = authentication;
@@ -75,8 +75,8 @@ fn read_chain(
     policy.finish(UnknownKeys::Reject);
 }
 
-/// One policy with its place in a chain. Each member of a chain can withhold the facts about the
-/// sign-in.
+/// Reads one policy and its `order`. Any policy in a chain can withhold the authentication
+/// attributes.
 fn read_policy(
     mut policy: FieldReader<'_, '_>,
     class: &str,
@@ -89,9 +89,9 @@ fn read_policy(
         policy.ignore_rest();
         return None;
     };
-    // An application that gets nothing about the person gets nothing about the sign-in either.
+    // `DenyAll` also withholds the authentication attributes.
     let deny = matches!(selection, AttributeSelection::None);
-    // Federations count whatever goes beyond the set of a category as a fault.
+    // Federations treat any attribute beyond an entity category's bundle as a violation.
     let default = !deny && !matches!(selection, AttributeSelection::Federation(_));
     *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", default) && !deny;
     let order = policy.number("order").unwrap_or(0);
@@ -119,7 +119,8 @@ fn read_policy(
     Some((order, parsed))
 }
 
-/// What a policy selects; `None` if its class is not supported, which is reported.
+/// Reads which attributes a policy selects. Reports an error and returns `None` if its class is not
+/// supported.
 fn read_selection(
     policy: &mut FieldReader<'_, '_>,
     class: &str,
@@ -181,7 +182,7 @@ fn read_selection(
     })
 }
 
-/// Names that the protocol needs for itself.
+/// Attribute names that the protocol itself uses.
 type ReservedNames = &'static [&'static str];
 
 fn reserved_names(protocol: ServiceProtocol) -> ReservedNames {
@@ -220,7 +221,6 @@ fn warn_of_reserved<'a>(
     }
 }
 
-/// Names and lists of names.
 fn read_mapping(
     policy: &mut FieldReader<'_, '_>,
     reserved: ReservedNames,
@@ -243,7 +243,6 @@ fn read_mapping(
     map
 }
 
-/// Names and values.
 fn read_static_values(
     policy: &mut FieldReader<'_, '_>,
     reserved: ReservedNames,
@@ -295,7 +294,7 @@ fn read_extractions(policy: &mut FieldReader<'_, '_>) -> Vec<ExtractionRule> {
     rules
 }
 
-/// The keys that every release policy can have, as far as they would change something.
+/// Checks the unsupported keys that any release policy can have.
 fn check_common_keys(policy: &mut FieldReader<'_, '_>) {
     for (key, feature) in [
         (
@@ -337,7 +336,7 @@ fn check_common_keys(policy: &mut FieldReader<'_, '_>) {
     policy.ignore(&["excludeDefaultAttributes"]);
 }
 
-/// `attributeFilter`, with its place in a chain.
+/// Reads an `attributeFilter` and its `order`.
 fn read_filter(mut fields: FieldReader<'_, '_>) -> Option<(i64, ValueFilter)> {
     let class = fields.short_class();
     let order = fields.number("order").unwrap_or(0);

@@ -1,32 +1,35 @@
-//! Decides what happens to the URLs of a definition that cannot be used.
+//! Builds placeholders for definitions that cannot be used.
 //!
-//! A definition may be stricter than a wider one behind it. When it is refused or skipped, the wider one
-//! must not get its URLs, so it stays in its place and admits nobody. Its `serviceId` is enough for
-//! that, which is also looked for in a broken text. When the covered URLs are not certain, the result is
-//! `None`: the caller then has to use the last good version, or to consider what else could be covered.
+//! A definition may be stricter than a broader one that follows it. If it is rejected or skipped,
+//! its URLs must not fall through to the broader one, so a placeholder takes its position and
+//! denies all access. A placeholder needs only the `serviceId`, which is recovered even from
+//! malformed text. If the URLs cannot be determined, there is no placeholder. The caller must then
+//! use the last valid version, or assume that any URL could be affected.
 
 use super::reader::{DefinitionReport, keys_match_loosely};
 use super::{RegisteredService, ServiceProtocol, document};
 use crate::json::{JsonMember, JsonNode, JsonValue, MAX_DEFINITION_BYTES};
 use crate::pattern::{MatchMode, Pattern};
 
-/// Whether a definition is in force.
+/// Whether a definition is usable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefinitionStatus {
-    /// It is in force.
+    /// The definition is in use.
     Valid,
-    /// It is wrong. The URLs that it covers are refused, as if it were disabled.
+    /// The definition has errors. Its URLs are refused, as if it were disabled.
     Rejected,
-    /// It is for a protocol that Castor does not serve, or its place in the order is unknown. The URLs
-    /// that it covers are refused where a wider definition would admit them.
+    /// The protocol is not supported, or the evaluation order is unknown. Its URLs are refused if
+    /// only a broader definition would serve them.
     Skipped,
 }
 
 impl RegisteredService {
-    /// Its standing for requests of a protocol, CAS or SAML 2; `None` when it has no say there. A definition for
-    /// service providers stands aside for CAS applications, as all definitions of other protocols do. For service
-    /// providers only definitions of SAML 2 count, because entity ids are names and not addresses. A definition
-    /// whose protocol is unknown counts for both.
+    /// Returns the status for a CAS or SAML 2 lookup, or `None` if the lookup ignores this
+    /// definition.
+    ///
+    /// A CAS lookup treats definitions of other protocols as skipped. A SAML lookup ignores them,
+    /// because entity ids are names rather than locations. A definition with an unknown protocol
+    /// applies to both.
     pub(crate) fn status_for(&self, requested: ServiceProtocol) -> Option<DefinitionStatus> {
         match (requested, self.protocol) {
             (_, ServiceProtocol::Unknown) => Some(self.status),
@@ -37,8 +40,7 @@ impl RegisteredService {
     }
 }
 
-/// The keys that decide which URLs are covered, in which order, and which applications are told of
-/// a logout.
+/// The keys that identify a definition, and determine its URLs, its order and its logout requests.
 const PLACEHOLDER_KEYS: [&str; 8] = [
     "id",
     "clientId",
@@ -50,7 +52,7 @@ const PLACEHOLDER_KEYS: [&str; 8] = [
     "logoutUrl",
 ];
 
-/// The replacement for a definition whose text is valid JSON.
+/// Builds the placeholder for a definition that is well-formed JSON.
 pub(super) fn placeholder_from_json(
     node: &JsonNode,
     status: DefinitionStatus,
@@ -84,8 +86,8 @@ pub(super) fn placeholder_from_json(
     Some(service)
 }
 
-/// The same keys for a definition that covers nothing. Other applications need not suffer from a client whose addresses
-/// cannot be read, because a client never gets their sign-ins.
+/// Replaces the pattern with one that matches no URL. An OIDC client never receives other services'
+/// logins, so its unreadable redirect URIs need not block them.
 fn matching_nothing(mut members: Vec<JsonMember>) -> Vec<JsonMember> {
     members.retain(|member| !["serviceId", "matchingStrategy"].contains(&member.key.as_str()));
     members.push(JsonMember {
@@ -100,7 +102,7 @@ fn matching_nothing(mut members: Vec<JsonMember>) -> Vec<JsonMember> {
     members
 }
 
-/// The replacement for a definition whose text is not valid JSON.
+/// Builds the placeholder for a definition that is not well-formed JSON.
 pub(super) fn placeholder_from_text(text: &str) -> Option<RegisteredService> {
     // With another matching strategy the pattern could have another meaning.
     if text.len() > MAX_DEFINITION_BYTES || text.contains("matchingStrategy") {
@@ -120,8 +122,7 @@ pub(super) fn placeholder_from_text(text: &str) -> Option<RegisteredService> {
     })
 }
 
-/// A definition whose place in the order is unknown is tried first, and does not block narrower
-/// ones.
+/// A definition with an unknown order is evaluated first, but does not block narrower ones.
 fn with_unknown_order(service: RegisteredService) -> RegisteredService {
     RegisteredService {
         status: DefinitionStatus::Skipped,
@@ -141,7 +142,7 @@ fn build_placeholder(
     if let Some(service) = parse_placeholder(&node, status) {
         return Some(service);
     }
-    // The mistake in a pattern is usually after the host.
+    // An error in a pattern is usually after the host, so retry with the host alone.
     let JsonValue::Object(members) = &mut node.value else {
         return None;
     };
@@ -177,7 +178,7 @@ fn parse_placeholder(node: &JsonNode, status: DefinitionStatus) -> Option<Regist
     })
 }
 
-/// A pattern for everything on the host with which this one begins, when it names one.
+/// Returns a pattern for all URLs on the literal host that `source` starts with.
 fn host_pattern(source: &str) -> Option<String> {
     let source = source.replace("\\/", "/");
     let start = source.find("://")? + 3;
@@ -187,7 +188,8 @@ fn host_pattern(source: &str) -> Option<String> {
     pattern.is_single_host().then_some(host)
 }
 
-/// The protocol of a definition whose text is broken. The classes of its policies name none.
+/// Searches malformed text for the definition's class. Policy classes map to no protocol, and are
+/// ignored.
 fn scan_protocol(text: &str) -> ServiceProtocol {
     let protocol_at = |(index, key): (usize, &str)| {
         let after = text
@@ -208,7 +210,7 @@ fn scan_protocol(text: &str) -> ServiceProtocol {
     }
 }
 
-/// A key anywhere in a text; `None` when it appears twice with different values, or is cut off.
+/// Searches malformed text for a key. Returns `None` if its value is truncated or ambiguous.
 fn scan_member(text: &str, key: &str) -> Option<JsonMember> {
     let mut found: Option<JsonMember> = None;
     for (index, _) in text.match_indices(key) {
@@ -245,8 +247,8 @@ fn scan_member(text: &str, key: &str) -> Option<JsonMember> {
     found
 }
 
-/// The text at the beginning of `rest`. A backslash that escapes nothing stands for itself: an author who
-/// forgot to double it means a pattern.
+/// Reads the value at the start of `rest`. A backslash in an invalid escape is kept, because it is
+/// usually part of a pattern.
 fn scan_value(rest: &str) -> Option<String> {
     let line = rest.lines().next()?;
     let mut chars = line.chars().peekable();

@@ -1,4 +1,4 @@
-//! Reading `usernameAttributeProvider`.
+//! Parses `usernameAttributeProvider`.
 
 use zeroize::Zeroizing;
 
@@ -9,7 +9,7 @@ use crate::release::{
     PersistentIdGenerator, PseudonymEncoding, UsernameCase, UsernameProvider, UsernameSource,
 };
 
-/// `usernameAttributeProvider`; when absent, applications get the principal's id.
+/// Reads the provider. Without one, the service receives the principal's id.
 pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
     protocol: ServiceProtocol,
@@ -38,7 +38,7 @@ pub(super) fn read(
             }
             UsernameSource::Static(value)
         }
-        // [`oidc`] reads it.
+        // Parsed in the `oidc` module.
         oidc::PAIRWISE_CLASS if protocol == ServiceProtocol::Oidc => {
             provider.ignore_rest();
             return username;
@@ -64,7 +64,7 @@ pub(super) fn read(
     };
     username.scope = provider.text("scope");
     username.encrypt = provider.flag("encryptUsername", false);
-    // In Java, the dot matches line ends there.
+    // Apereo CAS lets `.` match line ends in this pattern.
     let remove = provider.text("removePattern");
     match remove.map(|source| Pattern::compile(&format!("(?s){source}"), MatchMode::Partial, false))
     {

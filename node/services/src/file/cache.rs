@@ -1,6 +1,6 @@
-//! Remembers the definitions of a folder, so that a change of one does not cost parsing and compiling thousands.
+//! Caches parsed definitions, so that changing one does not recompile thousands.
 //!
-//! Every file is still read and compared by its content: modification times can stay the same.
+//! Every file is still read and hashed, because a change need not alter the modification time.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use super::{DefinitionFile, parse_bytes, read_bounded};
 use crate::json;
 
-/// The files of the last reading, each with the hash of its content.
+/// The files of the last load, each with the hash of its content.
 #[derive(Debug, Default)]
 pub(crate) struct ParseCache(HashMap<PathBuf, (blake3::Hash, DefinitionFile)>);
 
 impl ParseCache {
-    /// Examines these files, and forgets all others. Blocking.
+    /// Parses the files that have changed, and evicts those that are not in `paths`. Blocking.
     pub(super) fn parse_files(&mut self, paths: Vec<PathBuf>) -> Vec<DefinitionFile> {
         let mut previous = std::mem::take(&mut self.0);
         let parse = |path: PathBuf| {

@@ -1,4 +1,4 @@
-//! Finds mistakes that only show between several definitions.
+//! Finds conflicts between definitions.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -7,15 +7,17 @@ use std::sync::Arc;
 use super::{DefinitionFile, id_from_file_name};
 use crate::definition::DefinitionStatus;
 
-/// Reports an id that is used twice, and a pattern that is never tried because an earlier definition has the same one.
+/// Reports duplicate ids, and definitions that are unreachable because an earlier one has the same
+/// pattern.
 pub(super) fn check_duplicates(files: &mut [DefinitionFile]) {
     let is_valid = |file: &DefinitionFile| {
         let service = file.service.as_ref();
         service.is_some_and(|service| service.status == DefinitionStatus::Valid)
     };
     let mut ids: HashMap<i64, PathBuf> = HashMap::new();
-    // An id belongs to the file that has it in its name; the other file is a copy. Clients come last: Castor did not read
-    // them for a long time, and they must not switch off what has worked beside them.
+    // An id belongs to the file that has it in its name; the other file is assumed to be a copy.
+    // OIDC clients come last: older releases ignored them, so they must not disable a service that
+    // works.
     for (is_client, id_in_name) in [(false, true), (false, false), (true, true), (true, false)] {
         for file in files.iter_mut().filter(|file| is_valid(file)) {
             let Some(service) = &mut file.service else {
@@ -39,7 +41,8 @@ pub(super) fn check_duplicates(files: &mut [DefinitionFile]) {
         }
     }
     check_client_ids(files);
-    // For service providers, the next definition counts where the metadata of the first one lacks them.
+    // SAML definitions with different metadata do not conflict, because an SP missing from the
+    // first falls through to the next.
     let mut patterns = HashMap::new();
     let mut ordered: Vec<&mut DefinitionFile> =
         files.iter_mut().filter(|file| is_valid(file)).collect();
@@ -70,7 +73,7 @@ pub(super) fn check_duplicates(files: &mut [DefinitionFile]) {
     }
 }
 
-/// Refuses each definition whose client id an older one has.
+/// Rejects each definition that reuses the client id of an older one.
 fn check_client_ids(files: &mut [DefinitionFile]) {
     let mut clients: Vec<&mut DefinitionFile> = files.iter_mut().collect();
     clients.sort_by_key(|file| {

@@ -1,11 +1,13 @@
-//! Reads a folder of service definitions.
+//! Loads a folder of service definitions.
 //!
-//! Reads sub-folders, too, but only `.json` files and definitions in YAML, with limits for number, size and depth. A mistake
-//! affects only its own definition: the URLs that it covers are refused, all other definitions are taken, and every problem is
-//! reported with file, line and key. When the URLs of a broken file cannot be found out, its last good version decides them;
-//! without one, all definitions for more than one host are switched off. What cannot be read stays as it was, and so do many
-//! definitions that are gone at once ([`super::history`]). Symbolic links are followed only to files, so that a folder cannot
-//! contain itself.
+//! JSON files and YAML definitions are read recursively, with limits on their number, size and
+//! depth. Symbolic links are followed only to files, which rules out cycles.
+//!
+//! An error affects only its own definition, whose URLs are refused, and is reported with file,
+//! line and key. If the URLs of a broken file cannot be determined, those of its last valid version
+//! are used. Without such a version, all definitions that match more than one host are disabled. A
+//! definition stays active if its file is unreadable, or vanishes together with many others; see
+//! [`super::history`].
 
 mod cache;
 mod compare;
@@ -30,22 +32,21 @@ pub(crate) use cache::ParseCache;
 use castor_oidc::jwk;
 use castor_util::{files, text};
 
-/// Most definitions in a folder.
+/// The maximum number of definitions in a folder.
 pub const MAX_FILES: usize = 10_000;
-/// Deepest sub-folder that is read.
+/// The maximum nesting of subfolders.
 pub const MAX_DEPTH: usize = 8;
-/// The last place among definitions. A file there is for a cluster that has nothing else: it also gives way to a stored
-/// definition with its id.
+/// The last `evaluationOrder`. A file with this order is a default for a cluster without other
+/// definitions, so a stored definition with the same id overrides it.
 pub const FALLBACK_ORDER: i32 = i32::MAX;
-/// Most files that are listed although they are not read.
 const MAX_IGNORED_LISTED: usize = 20;
 
-/// A finding in a file.
+/// An error or warning in a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileDiagnostic {
-    /// The file, or the folder when it is about the folder.
+    /// The file or folder concerned.
     pub path: PathBuf,
-    /// What was found; line 0 when it is about the whole file.
+    /// The problem. Its line is 0 if it concerns the whole file.
     pub diagnostic: DefinitionDiagnostic,
 }
 
@@ -59,10 +60,10 @@ impl fmt::Display for FileDiagnostic {
     }
 }
 
-/// The mistakes in a folder, in the order of the file names.
+/// The errors in a definitions folder, sorted by file name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct DefinitionLoadError {
-    /// At least one.
+    /// Never empty.
     pub problems: Vec<FileDiagnostic>,
 }
 
@@ -78,24 +79,23 @@ impl fmt::Display for DefinitionLoadError {
     }
 }
 
-/// A folder that was taken, except for its mistakes.
+/// The result of loading a folder.
 #[derive(Debug, Default)]
 pub struct LoadedDefinitions {
-    /// The services, not sorted yet, including those that only keep other definitions from their
-    /// URLs.
+    /// The services, unsorted, including placeholders for unusable definitions.
     pub services: Vec<Arc<RegisteredService>>,
-    /// The findings that led to a refusal.
+    /// The errors.
     pub problems: Vec<FileDiagnostic>,
-    /// The warnings for the authors.
+    /// The warnings.
     pub warnings: Vec<FileDiagnostic>,
     /// Whether the URLs of some definition are unknown.
     pub has_unknown_urls: bool,
-    /// The files of those that are not stored ones, by id.
+    /// The file of each definition by id, excluding stored definitions.
     pub files: HashMap<i64, PathBuf>,
 }
 
 impl LoadedDefinitions {
-    /// Sorts them.
+    /// Builds a registry snapshot.
     pub fn into_snapshot(self) -> RegistrySnapshot {
         let snapshot = RegistrySnapshot::from_shared(self.services).with_files(self.files);
         if self.has_unknown_urls {
@@ -106,28 +106,28 @@ impl LoadedDefinitions {
     }
 }
 
-/// One file of a folder, read.
+/// The result of parsing one definition file.
 #[derive(Clone, Debug)]
 pub struct DefinitionFile {
     /// The file.
     pub path: PathBuf,
-    /// What was found in it.
+    /// The errors and warnings.
     pub report: DefinitionReport,
-    /// What identifies the definition, as far as it can be read.
+    /// The identifying fields, as far as they could be read.
     pub outline: DefinitionOutline,
-    /// The definition or its replacement; `None` when the URLs that it covers cannot be found out.
+    /// The definition or its placeholder. `None` if its URLs cannot be determined.
     pub service: Option<Arc<RegisteredService>>,
-    /// Whether the system did not let it be read. That is no mistake in the definition.
+    /// Whether reading the file failed, as opposed to parsing it.
     pub is_unreadable: bool,
 }
 
-/// Files that are not read, because they neither end in `.json` nor are definitions in YAML. Hidden files and a README are not
-/// listed: nobody expects them to be read.
+/// Files that were ignored because they are neither JSON nor YAML definitions. Hidden files and
+/// READMEs are not reported.
 #[derive(Debug, Default)]
 pub struct IgnoredFiles {
-    /// Some of them.
+    /// The first few files.
     pub files: Vec<PathBuf>,
-    /// How many there are.
+    /// The total number.
     pub count: usize,
 }
 
@@ -144,30 +144,30 @@ impl IgnoredFiles {
     }
 }
 
-/// The contents of a folder, not evaluated yet.
+/// The parsed contents of a definitions folder.
 #[derive(Debug)]
 pub struct FolderScan {
     /// Every definition, in the order of the file names.
     pub files: Vec<DefinitionFile>,
-    /// Mistakes of the folder itself, or of one below it.
+    /// Errors of the folder itself or of a subfolder.
     pub problems: Vec<FileDiagnostic>,
-    /// Too little was read to judge the folder.
+    /// Whether too little could be read for the result to be used.
     pub is_incomplete: bool,
     /// Files in the folder that were not read.
     pub ignored: IgnoredFiles,
 }
 
 impl FolderScan {
-    /// Whether nothing is wrong.
+    /// Returns whether there are no errors.
     pub fn is_valid(&self) -> bool {
         self.problems.is_empty() && self.files.iter().all(|f| f.report.errors.is_empty())
     }
 }
 
-/// The files in a folder and its sub-folders that are read as definitions.
+/// Lists the definition files in a folder and its subfolders.
 ///
 /// # Errors
-/// A folder cannot be read, or contains too much.
+/// Fails if a folder cannot be read or exceeds a limit.
 pub fn list_definitions(folder: &Path) -> Result<Vec<PathBuf>, DefinitionLoadError> {
     let mut listing = FolderListing::default();
     collect(folder, 0, &mut listing);
@@ -190,7 +190,7 @@ pub fn scan_folder(folder: &Path) -> FolderScan {
     )
 }
 
-/// The same with the stored definitions beside them.
+/// Like `scan_folder`, but includes the definitions stored in the cluster.
 fn scan_with_stored(
     folder: &Path,
     stored: &mut StoredDefinitions,
@@ -225,14 +225,14 @@ fn is_yaml(path: &Path) -> bool {
         .any(|yaml| extension.eq_ignore_ascii_case(yaml))
 }
 
-/// Whether a YAML file is a definition; many other files have this format.
+/// Returns whether a YAML file is a definition, since YAML is also used for unrelated files.
 fn has_yaml_definition(path: &Path) -> bool {
     let bytes = read_bounded(path, json::MAX_DEFINITION_BYTES).unwrap_or_default();
     let text = text::decode(&bytes);
     yaml::is_definition(&text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Reads one file, as it is in a folder of definitions. Blocking.
+/// Reads and parses one definition file. Blocking.
 pub fn parse_file(path: PathBuf) -> DefinitionFile {
     let bytes = read_bounded(&path, json::MAX_DEFINITION_BYTES);
     parse_bytes(path, &bytes)
@@ -286,10 +286,10 @@ fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> DefinitionFile
     }
 }
 
-/// What a file says, as JSON. Blocking.
+/// Reads a definition file as JSON, including its secrets. Blocking.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if the file cannot be read or parsed.
 pub fn read_document(path: &Path) -> Result<serde_json::Value, String> {
     let bytes = read_bounded(path, json::MAX_DEFINITION_BYTES)?;
     let text = text::decode(&bytes).map_err(|error| error.to_string())?;
@@ -302,7 +302,7 @@ pub fn read_document(path: &Path) -> Result<serde_json::Value, String> {
     Ok(definition::to_json_with_secrets(&node))
 }
 
-/// The definition in a parsed text, with the key file that it names.
+/// Builds a definition from parsed text, and loads the key files that it refers to.
 pub(super) fn parse_and_load_keys(
     text: &str,
     parsed: &Result<json::JsonNode, json::JsonError>,
@@ -335,16 +335,17 @@ pub(super) fn parse_and_load_keys(
     Some(service)
 }
 
-/// The number at the end of a file's name, which Apereo CAS takes from the id.
+/// Returns the number at the end of a file name. Apereo CAS puts the id there.
 fn id_from_file_name(path: &Path) -> Option<i64> {
     let stem = path.file_stem()?.to_str()?;
     stem.rsplit_once('-')?.1.parse().ok()
 }
 
-/// Reads a folder. Blocking: do not call it on a thread that serves requests.
+/// Loads a folder. Blocking: do not call it on a thread that serves requests.
 ///
 /// # Errors
-/// The folder cannot be read, or contains too much; mistakes in single files are part of the result.
+/// Fails if the folder cannot be read or has too many files. Errors in individual files are part of
+/// the result.
 pub fn load(folder: &Path) -> Result<LoadedDefinitions, DefinitionLoadError> {
     load_with_history(
         folder,
@@ -353,7 +354,7 @@ pub fn load(folder: &Path) -> Result<LoadedDefinitions, DefinitionLoadError> {
     )
 }
 
-/// Reads a folder; `before` has its definitions as they were last read without a mistake.
+/// Loads a folder, falls back on `history` for broken or missing files, and updates it.
 pub(super) fn load_with_history(
     folder: &Path,
     stored: &mut StoredDefinitions,
@@ -370,7 +371,7 @@ pub(super) fn load_with_history(
     };
     let mut definitions = HashMap::new();
     for problem in &loaded.problems {
-        // Nobody knows what is there.
+        // A subfolder that has never been read could contain any definition.
         loaded.has_unknown_urls |= !history.has_definitions_in(&problem.path);
         definitions.extend(history.take_below(&problem.path));
     }
@@ -417,7 +418,6 @@ pub(super) fn load_with_history(
 pub const UNKNOWN_URLS_MESSAGE: &str = "Castor cannot tell which URLs it matches, so all definitions for more \
     than one host are disabled until you repair or remove this file";
 
-/// A definition that could be read before, but not now.
 fn mark_rejected(mut service: Arc<RegisteredService>) -> Arc<RegisteredService> {
     if service.status == DefinitionStatus::Valid {
         Arc::make_mut(&mut service).status = DefinitionStatus::Rejected;
@@ -484,7 +484,7 @@ fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
     }
 }
 
-/// The contents of a file; one byte more than `max` when it is larger.
+/// Reads at most `max + 1` bytes, so that the caller can detect an oversized file.
 fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, String> {
     let read_error = |e: std::io::Error| format!("cannot read the file: {e}");
     // Checked first, because opening a pipe would wait for a writer.
@@ -494,7 +494,7 @@ fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, String> {
     files::read_up_to(path, max as u64).map_err(read_error)
 }
 
-/// A folder whose definitions go into a registry.
+/// Keeps a registry in sync with a definitions folder.
 #[derive(Debug)]
 pub struct ServiceFolder {
     folder: PathBuf,
@@ -502,16 +502,16 @@ pub struct ServiceFolder {
     history: Mutex<FolderHistory>,
     stored: Mutex<StoredDefinitions>,
     backup: OnceLock<DefinitionBackup>,
-    /// The warnings of the last reading, which are in the log already.
+    /// The warnings of the last load, so that they are not logged again.
     logged_warnings: Mutex<BTreeSet<String>>,
     problems: Vec<FileDiagnostic>,
 }
 
 impl ServiceFolder {
-    /// Reads the folder for the first time.
+    /// Loads the folder for the first time.
     ///
     /// # Errors
-    /// The folder cannot be read; there is no last good version yet.
+    /// Fails if the folder cannot be read.
     pub fn open(folder: PathBuf) -> Result<Self, DefinitionLoadError> {
         let mut this = Self {
             folder,
@@ -526,17 +526,17 @@ impl ServiceFolder {
         Ok(this)
     }
 
-    /// The registry with these definitions.
+    /// Returns the registry that this folder feeds.
     pub fn registry(&self) -> Arc<ServiceRegistry> {
         Arc::clone(&self.registry)
     }
 
-    /// The folder, for the code that watches it.
+    /// Returns the path of the folder.
     pub fn path(&self) -> &Path {
         &self.folder
     }
 
-    /// The files that count more than a stored definition with the same id, by this id.
+    /// Returns, by id, the files that take precedence over a stored definition.
     pub fn files(&self) -> HashMap<i64, PathBuf> {
         let history = self.history();
         let files = history.definitions.iter();
@@ -548,7 +548,7 @@ impl ServiceFolder {
             .collect()
     }
 
-    /// The stored definitions that a file replaces, each with the file.
+    /// Returns the keys of the stored definitions that a file overrides, each with that file.
     pub fn overridden(&self) -> BTreeMap<String, PathBuf> {
         let files = self.files().into_iter();
         let mut files: BTreeMap<String, PathBuf> =
@@ -558,7 +558,7 @@ impl ServiceFolder {
         files
     }
 
-    /// The stored definitions, which the next [`Self::reload`] puts in force beside those of the folder.
+    /// Sets the stored definitions. They take effect at the next [`Self::reload`].
     pub fn set_stored(&self, definitions: Vec<StoredDefinition>) {
         self.stored().set(definitions);
     }
@@ -567,8 +567,8 @@ impl ServiceFolder {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps copies of the definitions in `place`, and puts those in force again that have gone while no node ran here.
-    /// Blocking.
+    /// Starts backing up the folder, and restores definitions that went missing while the node was
+    /// stopped. Blocking.
     pub fn enable_backup(&self, backup_root: &Path) {
         let backup = DefinitionBackup::new(&self.folder, backup_root);
         let restored = {
@@ -586,20 +586,20 @@ impl ServiceFolder {
         if !restored {
             backup.write(&self.history());
         } else if let Err(error) = self.reload() {
-            // They were reported at the first reading.
+            // The first load has already reported these errors.
             tracing::debug!(%error, "some definitions have errors");
         }
     }
 
-    /// The definitions that are gone from the folder, and still in force because many were gone at once.
+    /// Returns the definitions that stay active because many files vanished at once.
     pub fn missing(&self) -> MissingDefinitions {
         self.history().missing(&self.folder)
     }
 
-    /// Takes these definitions out of force: an operator says that they were removed on purpose. Blocking.
+    /// Drops the missing definitions after an operator has confirmed their removal. Blocking.
     ///
     /// # Errors
-    /// Those of [`Self::reload`].
+    /// See [`Self::reload`].
     pub fn forget_missing(&self) -> Result<usize, DefinitionLoadError> {
         self.history().forget_missing();
         self.reload()
@@ -609,17 +609,16 @@ impl ServiceFolder {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The mistakes of the first reading.
+    /// Returns the errors of the first load.
     pub fn problems(&self) -> &[FileDiagnostic] {
         &self.problems
     }
 
-    /// Reads the folder again and puts its definitions in force; logs the warnings that it did not have before. Blocking. Returns
-    /// the number of services in force.
+    /// Reloads the folder, logs new warnings, and returns the number of valid services. Blocking.
     ///
     /// # Errors
-    /// All mistakes. Everything else is in force, unless the folder cannot be read: then everything
-    /// stays as it was.
+    /// Returns all errors found. The valid definitions still take effect, unless the folder cannot
+    /// be read, in which case nothing changes.
     pub fn reload(&self) -> Result<usize, DefinitionLoadError> {
         let problems = self.load_into_registry()?;
         if problems.is_empty() {
@@ -629,7 +628,7 @@ impl ServiceFolder {
         }
     }
 
-    /// Those warnings that the last reading did not have.
+    /// Records the current warnings, and returns those that the last load did not have.
     fn unlogged_warnings(&self, warnings: &[FileDiagnostic]) -> Vec<String> {
         let warnings: BTreeSet<String> = warnings.iter().map(ToString::to_string).collect();
         let mut logged = self

@@ -1,4 +1,4 @@
-//! Tests of folders with and without mistakes.
+//! Tests of loading and reloading a definitions folder.
 
 use super::*;
 use crate::backup::load_with_backup;
@@ -143,7 +143,6 @@ fn public_key_is_loaded_with_definition() {
     assert!(error.contains("truncated or damaged"), "{error}");
 }
 
-/// The folders with examples in the repository.
 fn testdata(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("testdata")
@@ -171,7 +170,7 @@ fn real_world_definitions_load() {
         ("https://portal.example.edu/login?x=1", Some(100)),
         ("https://library.example.edu/search", Some(1010)),
         ("https://physics.example.edu/lab", Some(2001)),
-        // The department's public pages do not belong to the application.
+        // The department's definition excludes its public pages.
         ("https://physics.example.edu/public/x", Some(9000)),
         ("https://STAGING.example.edu/APP", Some(8000)),
         ("https://staging.example.edu/app/", Some(9000)),
@@ -220,7 +219,7 @@ fn older_definition_keeps_duplicate_client_id() {
             .cloned()
     };
     assert_eq!(load_client().unwrap().id, 7);
-    // A mistake in the older one does not put the other in its place.
+    // An error in the older definition does not hand the client id to the newer one.
     write(
         "c",
         client,
@@ -228,7 +227,7 @@ fn older_definition_keeps_duplicate_client_id() {
         r#""clientId": "app", "encryptIdToken": true,"#,
     );
     assert_eq!(load_client().unwrap().status, DefinitionStatus::Rejected);
-    // A client never costs an application of another protocol its id.
+    // A client never takes the id from a service of another protocol.
     write("c", client, 8, r#""clientId": "c","#);
     write("d", "CasRegisteredService", 8, "");
     let snapshot = load(folder.path()).unwrap().into_snapshot();
@@ -285,7 +284,7 @@ fn invalid_definitions_are_rejected_with_reason() {
     assert_eq!(refused.unwrap().outline.name.as_deref(), Some("Never"));
 }
 
-/// A folder with a wide definition behind the ones that a test writes.
+/// A folder with a catch-all definition, evaluated after those that a test adds.
 struct CatchAllFixture {
     dir: tempfile::TempDir,
     folder: ServiceFolder,
@@ -304,20 +303,20 @@ impl CatchAllFixture {
         Self { dir, folder }
     }
 
-    /// Writes a file, reads the folder again, and returns which URLs are admitted.
+    /// Writes a file, reloads the folder, and returns `allowed_hosts`.
     fn write_and_reload(&self, name: &str, text: &str) -> [bool; 3] {
         std::fs::write(self.dir.path().join(name), text).unwrap();
         let _ = self.folder.reload();
         self.allowed_hosts()
     }
 
-    /// Whether these are admitted: the strict definition's host, another host, and an application with
-    /// its own definition.
+    /// Returns whether each of three hosts is allowed: the restricted one, an arbitrary one, and
+    /// one with its own definition.
     fn allowed_hosts(&self) -> [bool; 3] {
         allowed_hosts(&self.folder.registry())
     }
 
-    /// The same for a node that has just started.
+    /// Like `allowed_hosts`, on a freshly started node.
     fn after_restart(&self) -> [bool; 3] {
         let folder = ServiceFolder::open(self.dir.path().to_owned()).unwrap();
         allowed_hosts(&folder.registry())
@@ -360,7 +359,7 @@ fn invalid_definition_does_not_fall_through_to_catch_all() {
             format!("{{{CLASS}, {RESTRICTED}}}").replace("\"id\": 1,", "\"id\": 9,"),
             [false, true, true],
         ),
-        // The URLs that it covers are unknown.
+        // The URLs of these two cannot be determined.
         (format!("{{{CLASS}, \"id\": 1}}"), [false, false, true]),
         (String::new(), [false, false, true]),
     ] {
@@ -372,7 +371,7 @@ fn invalid_definition_does_not_fall_through_to_catch_all() {
             "{text}"
         );
         assert_eq!(fixture.after_restart(), expected, "{text}");
-        // The last good version decides them.
+        // Once there is a last valid version, its URLs are used.
         fixture.write_and_reload("secret-1.json", &format!("{{{CLASS}, {RESTRICTED}}}"));
         let with_history = fixture.write_and_reload("secret-1.json", &text);
         assert_eq!(with_history, [expected[0], true, true], "{text}");
@@ -443,7 +442,7 @@ fn stored_definition_overrides_only_fallback_file() {
     }
 }
 
-/// A folder with applications, `app-1.json` and so on.
+/// A backed-up folder with the definitions `app-1.json`, `app-2.json` and so on.
 struct BackupFixture {
     dir: tempfile::TempDir,
     folder: ServiceFolder,
@@ -476,13 +475,13 @@ impl BackupFixture {
         self.reload()
     }
 
-    /// The applications that are in force when the folder has been read again.
+    /// Reloads the folder, and returns the ids of the active services.
     fn reload(&self) -> Vec<i64> {
         self.folder.reload().unwrap();
         active_ids(&self.folder)
     }
 
-    /// The same for a node that has just started.
+    /// Returns the ids of the active services on a freshly started node.
     fn after_restart(&self) -> Vec<i64> {
         let folder = ServiceFolder::open(self.path()).unwrap();
         folder.enable_backup(&self.dir.path().join("state"));
@@ -540,7 +539,7 @@ async fn mass_removal_needs_confirmation() {
     assert_eq!(fixture.reload(), id_ranges(&[9..=12]));
     assert_eq!(fixture.after_restart(), id_ranges(&[9..=12]));
 
-    // A copy that failed, a mount that is not there, and a folder that is gone.
+    // Simulate a failed copy, a missing mount and a deleted folder.
     assert_eq!(fixture.remove(9..=12), id_ranges(&[9..=12]));
     std::fs::remove_dir(fixture.path()).unwrap();
     assert!(fixture.folder.reload().is_err());
@@ -555,7 +554,7 @@ async fn applied_deletion_is_not_reverted() {
     let step = REMOVAL_WINDOW / 6;
     for number in 1..=15 {
         let active = fixture.remove(number..=number);
-        // From the sixth within the time on, they may be missing.
+        // From the sixth removal within the window, definitions are treated as missing.
         assert_eq!(active, id_ranges(&[(number + 1).min(6)..=15]), "{number}");
         assert_eq!(fixture.after_restart(), active, "after a restart, too");
         tokio::time::advance(step).await;
@@ -612,7 +611,7 @@ fn missing_definitions_survive_unreadable_subfolder() {
     assert_eq!(fixture.reload().len(), 9);
     std::fs::remove_dir_all(&subfolder).unwrap();
     assert_eq!(fixture.reload().len(), 9);
-    // Deeper than a node reads.
+    // Exceed the depth limit.
     let deep: PathBuf = std::iter::repeat_n("x", MAX_DEPTH).collect();
     std::fs::create_dir_all(subfolder.join(deep)).unwrap();
     assert!(fixture.folder.reload().is_err());
@@ -645,7 +644,7 @@ fn missing_definitions_survive_restart() {
     assert_eq!((active, folder.missing().files.len()), (3, 3));
     assert_eq!(start().0, 3, "after two restarts, too");
 
-    // One was deleted while no node ran.
+    // Delete one file while the node is stopped.
     populate();
     assert_eq!(start().1.missing().files.len(), 0);
     remove(names[1]);
@@ -719,7 +718,7 @@ fn missing_definitions_survive_failed_backup() {
     let state = fixture.dir.path().join("state");
     let backup = std::fs::read_dir(&state).unwrap().next().unwrap();
     let backup = backup.unwrap().path();
-    // No file can be written in its place.
+    // A directory at this path makes the copy fail.
     std::fs::create_dir(backup.join("app-13.json")).unwrap();
     fixture.create(13..=13);
     fixture.remove(1..=10);

@@ -1,4 +1,4 @@
-//! Tests of what is accepted, and what is refused with its line.
+//! Tests of the Hjson parser.
 
 use super::*;
 use proptest::prelude::*;
@@ -84,7 +84,7 @@ fn parses_unquoted_hjson_values() {
     ] {
         assert_eq!(first_value(json), expected, "{json}");
     }
-    // A bracket at the end of text without quotes could mean either.
+    // A bracket at the end of an unquoted string is ambiguous.
     assert!(parse("{a: [x\n y]\n]}").is_err());
     assert_eq!(
         keys("a: '''\nx\n'''\nb: 1"),

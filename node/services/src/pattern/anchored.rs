@@ -1,8 +1,8 @@
-//! Patterns that begin with literal text, as those of service URLs do, and must cover a whole text.
+//! A fast path for full-match patterns with a literal prefix, as service URL patterns usually have.
 //!
-//! The literal beginning is compared directly; only the rest needs a regular expression. This keeps
-//! each of a thousand patterns cheap: an automaton has a state for every character of a host name, and
-//! those of a thousand patterns do not fit into the processor's caches.
+//! The prefix (the head) is compared directly, and only the tail needs a regular expression. An
+//! automaton has a state for every character of a host name, so those of a thousand whole patterns
+//! would not fit in the CPU caches.
 
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -10,23 +10,22 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use regex::Regex;
 use regex_syntax::hir::{Hir, HirKind, Look};
 
-/// Most tails that are kept.
 const MAX_CACHED_TAILS: usize = 64;
 
-/// Compiled tails. Most patterns have one of a few, such as `.*`, and compiling takes far longer than copying.
+/// Most patterns share one of a few tails, such as `.*`, and cloning is far cheaper than compiling.
 static TAIL_CACHE: LazyLock<Mutex<HashMap<String, Regex>>> = LazyLock::new(Mutex::default);
 
-/// A pattern that must cover the whole text, in upper or lower case.
+/// A case-insensitive pattern that must match the whole input.
 #[derive(Debug, Clone)]
 pub(super) struct AnchoredRegex {
-    /// ASCII, in small letters.
+    /// Lowercase ASCII.
     head: String,
-    /// Covers the rest.
+    /// Matches everything after the head.
     tail: Regex,
 }
 
 impl AnchoredRegex {
-    /// Compiles a pattern in the syntax of the linear engine.
+    /// Compiles a pattern in `regex` syntax.
     pub(super) fn compile(pattern: &str, size_limit: usize) -> Result<Self, regex::Error> {
         if let Some((head, rest)) = split_head(pattern)
             && let Ok(tail) = compile_tail(&rest, size_limit)
@@ -39,14 +38,12 @@ impl AnchoredRegex {
         })
     }
 
-    /// Whether it covers a text.
     pub(super) fn is_match(&self, text: &str) -> bool {
         self.strip_head(text)
             .is_some_and(|rest| self.tail.is_match(rest))
     }
 
-    /// The text of the whole match and of each group, when the pattern covers the text. There are
-    /// no groups in the literal beginning.
+    /// Returns the whole match and the capture groups. The head contains no groups.
     pub(super) fn groups(&self, text: &str) -> Option<Vec<Option<String>>> {
         let captures = self.tail.captures(self.strip_head(text)?)?;
         let groups = captures.iter().skip(1);
@@ -58,7 +55,7 @@ impl AnchoredRegex {
         )
     }
 
-    /// The number of groups, including the whole match.
+    /// Returns the number of groups, including the whole match.
     pub(super) fn groups_len(&self) -> usize {
         self.tail.captures_len()
     }
@@ -80,7 +77,7 @@ fn compile_full(
         .build()
 }
 
-/// The tail of a pattern, which already contains both cases.
+/// Compiles a tail, in which case folding is already expanded.
 fn compile_tail(pattern: &str, size_limit: usize) -> Result<Regex, regex::Error> {
     let tails = || TAIL_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(cached) = tails().get(pattern) {
@@ -95,8 +92,8 @@ fn compile_tail(pattern: &str, size_limit: usize) -> Result<Regex, regex::Error>
     Ok(compiled)
 }
 
-/// The literal beginning and a pattern for the rest; `None` when splitting gains nothing, or the
-/// rest looks at the text before it.
+/// Splits a pattern into head and tail. Returns `None` if the head is empty, or the tail has
+/// assertions that depend on it.
 fn split_head(pattern: &str) -> Option<(String, String)> {
     let hir = regex_syntax::ParserBuilder::new()
         .case_insensitive(true)
@@ -125,7 +122,8 @@ fn split_head(pattern: &str) -> Option<(String, String)> {
     (!head.is_empty() && is_independent).then(|| (head, rest.to_string()))
 }
 
-/// The text that a part matches, in either case: ASCII without letters, or both cases of a letter.
+/// Returns the literal that `part` stands for, if it is ASCII without letters, or the class of both
+/// cases of one letter.
 fn as_caseless_literal(part: &Hir) -> Option<String> {
     match part.kind() {
         HirKind::Literal(literal) => {
@@ -137,7 +135,8 @@ fn as_caseless_literal(part: &Hir) -> Option<String> {
             let mut members = class.iter().flat_map(|range| range.start()..=range.end());
             let letter = members.next().filter(char::is_ascii_uppercase)?;
             let lower = letter.to_ascii_lowercase();
-            // The two characters beyond ASCII that fold to `s` and `k` were excluded earlier.
+            // Inputs with the two non-ASCII characters that fold to `s` and `k` are rejected before
+            // matching.
             let folds = |c: char| c == lower || matches!(c, '\u{17f}' | '\u{212a}');
             let only_case_variants = class.ranges().len() <= 3 && members.all(folds);
             let has_lower = class.iter().any(|r| r.start() <= lower && lower <= r.end());

@@ -1,13 +1,13 @@
-//! Decides whether a pattern names the host of a URL that it covers.
+//! Decides whether a pattern pins the host of a URL that it matches.
 //!
-//! It does when every way in which it can cover the URL begins with literal text that contains the
-//! whole host. Castor calls private addresses only then: `^https://.*\.edu/` also covers a name that
-//! a stranger points at an address in the internal network. When this cannot be decided, the host
-//! counts as not named.
+//! A pattern pins a host if every alternative that can match the URL starts with a literal that
+//! contains the whole host. Castor connects to private addresses only for pinned hosts:
+//! `^https://.*\.edu/` also matches a name that an attacker points at the internal network. If the
+//! analysis is inconclusive, the host is not pinned.
 //!
-//! Most authors leave dots unescaped. `^https://app.a.edu/` still names `app.a.edu`, but not
-//! `appxa.edu`, which it covers too. When one dot of a host is escaped, the unescaped ones are taken to
-//! mean any character, and the pattern names no host.
+//! Most authors leave dots unescaped. `^https://app.a.edu/` still pins `app.a.edu`, but not
+//! `appxa.edu`, which it also matches. If any dot in the host is escaped, the unescaped ones are
+//! taken as wildcards, and the pattern pins no host.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,15 @@ use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
 use super::MatchMode;
 
-/// Most ways of a pattern that are examined.
 const MAX_PREFIXES: usize = 256;
-/// Most characters of a class that are examined one by one.
+/// Larger character classes are not expanded.
 const MAX_CLASS_SIZE: u32 = 32;
 
-/// Most bytes of a beginning that are kept: a host has at most 253.
+/// A host name has at most 253 bytes.
 const MAX_PREFIX_LEN: usize = 300;
-/// Stands for an unescaped dot in the beginning of a text.
+/// Represents an unescaped dot in a prefix.
 const WILDCARD: char = '\u{1}';
-/// An unescaped dot in the syntax of the linear engine: everything except line ends.
+/// The class that an unescaped dot is translated to: everything except line terminators.
 const DOT_RANGES: [(char, char); 5] = [
     ('\0', '\t'),
     ('\u{b}', '\u{c}'),
@@ -33,18 +32,18 @@ const DOT_RANGES: [(char, char); 5] = [
     ('\u{202a}', '\u{10ffff}'),
 ];
 
-/// The beginning of the texts that the pattern covers in one way, in lower case; ASCII, with [`WILDCARD`] in
-/// it. Only one character after the host is kept.
+/// The literal prefix of one alternative of a pattern, in lowercase ASCII with [`WILDCARD`] for
+/// unescaped dots. At most one character after the host is kept.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct UrlPrefix {
     text: String,
-    /// Whether the text ends here.
+    /// Whether the prefix is the entire match.
     is_exact: bool,
 }
 
 type PrefixSet = BTreeSet<UrlPrefix>;
 
-/// Whether a pattern, in the syntax of the linear engine, covers `url` only by naming its host.
+/// Returns whether a pattern in `regex` syntax can match `url` only by spelling out its host.
 pub(super) fn pins_host(pattern: &str, mode: MatchMode, url: &str) -> bool {
     let url = url.to_ascii_lowercase();
     let (Some(end), Some(prefixes)) = (end_of_host(&url), analyze(pattern, mode)) else {
@@ -57,21 +56,20 @@ pub(super) fn pins_host(pattern: &str, mode: MatchMode, url: &str) -> bool {
             .all(|prefix| !prefix.matches(&url) || prefix.pins_host(&url, end))
 }
 
-/// Whether a pattern covers http(s) URLs whose host it does not name: at least one of its ways then
-/// ends before the host does. It does not matter that an unescaped dot of a host covers other
-/// characters.
+/// Returns whether some http(s) prefix of the pattern ends before the host does. Unescaped dots
+/// between labels are treated as literal here.
 pub(super) fn leaves_host_open(pattern: &str, mode: MatchMode) -> bool {
     analyze(pattern, mode).is_none_or(|prefixes| prefixes.iter().any(UrlPrefix::leaves_host_open))
 }
 
-/// Whether a pattern covers URLs of one host only, which it names.
+/// Returns whether all matching URLs are on one literal host.
 pub(super) fn is_single_host(pattern: &str, mode: MatchMode) -> bool {
     let prefixes = analyze(pattern, mode).unwrap_or_default();
     let hosts: Option<BTreeSet<&str>> = prefixes.iter().map(UrlPrefix::complete_host).collect();
     hosts.is_some_and(|hosts| hosts.len() == 1)
 }
 
-/// The ways of a pattern that covers texts from their beginning on.
+/// Returns the prefixes of a pattern, or `None` if it is not anchored at the start.
 fn analyze(pattern: &str, mode: MatchMode) -> Option<Vec<UrlPrefix>> {
     let mut parser = regex_syntax::ParserBuilder::new()
         .case_insensitive(true)
@@ -93,7 +91,7 @@ fn analyze(pattern: &str, mode: MatchMode) -> Option<Vec<UrlPrefix>> {
 }
 
 impl UrlPrefix {
-    /// Cuts off what follows the host.
+    /// Creates a prefix, truncated after the host.
     fn new(mut text: String, is_exact: bool) -> Self {
         let max_len =
             end_of_host(&text).map_or(MAX_PREFIX_LEN, |end| (end + 1).min(MAX_PREFIX_LEN));
@@ -105,14 +103,13 @@ impl UrlPrefix {
         }
     }
 
-    /// The written part of the host.
+    /// Returns as much of the host as the prefix contains.
     fn host(&self) -> &str {
         let rest = self.text.split_once("://").map(|(_, rest)| rest);
         let host = rest.and_then(|rest| rest.split(['/', '?', '#', ':']).next());
         host.unwrap_or_default()
     }
 
-    /// The host, when it is written completely.
     fn complete_host(&self) -> Option<&str> {
         let end = end_of_host(&self.text)?;
         let is_complete = end < self.text.len() || self.is_exact;
@@ -120,8 +117,8 @@ impl UrlPrefix {
         self.text.get(start..end).filter(|_| is_complete)
     }
 
-    /// Unescaped dots count as the dots of a host only where the author escapes none and they stand
-    /// between labels. Elsewhere they are any character, and nothing after them is known.
+    /// Keeps unescaped dots only if they separate host labels and the author escapes none.
+    /// Otherwise they are wildcards, and the prefix ends at the first one.
     fn resolve_wildcards(mut self, escapes_dots: bool) -> Self {
         let Some(first) = self.text.find(WILDCARD) else {
             return self;
@@ -136,20 +133,22 @@ impl UrlPrefix {
         self
     }
 
-    /// Whether a URL can begin like this, or be exactly this.
+    /// Returns whether `url` starts with this prefix, or equals it if it is exact.
     fn matches(&self, url: &str) -> bool {
         let lengths = self.text.len().cmp(&url.len());
         (lengths.is_eq() || (lengths.is_lt() && !self.is_exact)) && is_compatible(&self.text, url)
     }
 
-    /// Whether the whole host of a matching URL is written, each dot as a dot.
+    /// Returns whether the prefix spans the host of a matching URL, and each unescaped dot matches
+    /// a real dot.
     fn pins_host(&self, url: &str, end: usize) -> bool {
         let spans_host = self.text.len() > end || (self.is_exact && self.text.len() == end);
         let mut pairs = self.text.chars().zip(url.chars());
         spans_host && pairs.all(|(expected, actual)| expected != WILDCARD || actual == '.')
     }
 
-    /// Whether an http(s) URL that begins like this can have a host that is not written here.
+    /// Returns whether an http(s) URL with this prefix can have a host that the prefix does not
+    /// contain.
     fn leaves_host_open(&self) -> bool {
         let text = &self.text;
         ["http://", "https://"].iter().any(|scheme| {
@@ -166,13 +165,13 @@ impl UrlPrefix {
     }
 }
 
-/// Whether one text is the beginning of the other.
+/// Returns whether one string is a prefix of the other, allowing for wildcards.
 fn is_compatible(prefix: &str, text: &str) -> bool {
     let mut pairs = prefix.chars().zip(text.chars());
     pairs.all(|(expected, actual)| expected == actual || expected == WILDCARD)
 }
 
-/// The end of the host in an http(s) URL; `None` when the authority has more than host and port.
+/// Returns the offset at which the host ends, or `None` if the URL has no host or has user info.
 fn end_of_host(url: &str) -> Option<usize> {
     let start = url.find("://")? + 3;
     let rest = url.get(start..)?;
@@ -189,7 +188,7 @@ fn singleton(text: &str, is_exact: bool) -> PrefixSet {
     PrefixSet::from([UrlPrefix::new(text.to_owned(), is_exact)])
 }
 
-/// Every text that is covered begins in one of these ways.
+/// Returns a set of prefixes such that every match starts with one of them.
 fn expand(hir: &Hir) -> PrefixSet {
     let prefixes = match hir.kind() {
         HirKind::Empty | HirKind::Look(_) => singleton("", true),
@@ -210,7 +209,7 @@ fn expand(hir: &Hir) -> PrefixSet {
             prefixes
         }
         HirKind::Concat(parts) => parts.iter().fold(singleton("", true), |so_far, part| {
-            // What follows a way with an open end adds nothing to it.
+            // Inexact prefixes cannot be extended.
             if so_far.iter().any(|prefix| prefix.is_exact) {
                 concatenate(so_far, &expand(part))
             } else {
@@ -226,8 +225,7 @@ fn expand(hir: &Hir) -> PrefixSet {
     }
 }
 
-/// The ways of a part that is optional, repeated or an alternative: a single dot is then not the dot of
-/// a host.
+/// Expands a group, repetition or alternative. A lone dot there is not a label separator.
 fn expand_nested(hir: &Hir) -> PrefixSet {
     let prefixes = expand(hir);
     if prefixes == singleton(&WILDCARD.to_string(), true) || prefixes == singleton(".", true) {
@@ -282,7 +280,8 @@ fn expand_class(class: &Class) -> PrefixSet {
         return singleton("", false);
     }
     let members = class.iter().flat_map(|range| range.start()..=range.end());
-    // A text with one of the two characters that fold to `s` and `k` is not decided at all.
+    // Inputs with the two non-ASCII characters that fold to `s` and `k` are rejected before
+    // matching.
     let members = members.filter(|c| !matches!(c, '\u{17f}' | '\u{212a}'));
     let mut prefixes = PrefixSet::new();
     for member in members {

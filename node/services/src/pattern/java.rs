@@ -1,26 +1,23 @@
-//! Translates the syntax of `java.util.regex` into that of the engines in this program.
+//! Translates `java.util.regex` syntax for the `regex` and `fancy_regex` crates, in one pass.
 //!
-//! One pass over the pattern. Java's defaults are ASCII (`\d`, `\w`, `\s`, `\p{Alpha}`), the
-//! engines' are Unicode, so each class is written out. Constructs that exist on both sides with
-//! different meaning (`a++`, `\<`, `(?U)`, `\v`, `[[:x:]]`, `--` inside a class) are the reason
-//! for this file: passing them through would change what a definition covers.
+//! Java's classes (`\d`, `\w`, `\s`, `\p{Alpha}`) are ASCII while Rust's are Unicode, so they are
+//! expanded. Some constructs are valid in both with different meanings: `a++`, `\<`, `(?U)`, `\v`,
+//! `[[:x:]]`, and `--` inside a class. Passing them through would change what a definition matches.
 
 use super::PatternError;
 
-/// A translated pattern and what it needs to run.
 pub(super) struct TranslatedPattern {
     pub(super) text: String,
     pub(super) needs_backtracking: bool,
-    /// Whether a flag in the pattern makes a part of it ignore upper and lower case.
+    /// Whether an inline flag makes part of the pattern case-insensitive.
     pub(super) has_case_flag: bool,
-    /// A pattern that covers at least what `text` covers, without constructs that need
-    /// backtracking.
+    /// A pattern that matches at least what `text` matches, and needs no backtracking.
     pub(super) superset: String,
 }
 
-/// Rewrites a Java pattern.
+/// Translates a Java pattern.
 ///
-/// With `part`, `$` also matches before a line end at the end of the text, as in Java's `find`.
+/// If `partial` is set, `$` also matches before a final line break, as in Java's `find`.
 pub(super) fn translate(source: &str, partial: bool) -> Result<TranslatedPattern, PatternError> {
     let mut translator = Translator {
         rest: source,
@@ -53,10 +50,9 @@ fn error(message: impl Into<String>) -> PatternError {
     PatternError(message.into())
 }
 
-/// What precedes a quantifier.
+/// Whether a quantifier may follow the previous token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RepeatState {
-    /// Something that can be repeated.
     Repeatable,
     /// A quantifier, which may be followed by `?` or `+`.
     AfterQuantifier,
@@ -64,10 +60,9 @@ enum RepeatState {
     NotRepeatable,
 }
 
-/// What precedes a dash in a class.
+/// The previous item in a character class, which determines the meaning of a dash.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClassItem {
-    /// Nothing.
     Start,
     /// A character, with which a range may begin.
     Char,
@@ -81,12 +76,12 @@ struct Translator<'a> {
     rest: &'a str,
     out: String,
     superset: String,
-    /// For each open group: the position in the superset where a look-around began, which the
-    /// superset does not contain.
+    /// One entry per open group. For a lookaround, it holds the start in `superset`, so that the
+    /// group can be removed there.
     groups: Vec<Option<usize>>,
-    /// Of each open class: whether it is negated.
+    /// One entry per open class: whether it is negated.
     classes: Vec<bool>,
-    /// The last thing in the innermost class.
+    /// The last item of the innermost class.
     last_item: ClassItem,
     needs_backtracking: bool,
     has_case_flag: bool,
@@ -137,7 +132,7 @@ impl Translator<'_> {
                 self.repeat = RepeatState::NotRepeatable;
                 if c == '+' {
                     self.needs_backtracking = true;
-                    // Without the possessive `+`, the superset covers more.
+                    // The superset omits the possessive `+`, and so matches more.
                     self.out.push(c);
                 } else {
                     self.emit(c);
@@ -273,7 +268,7 @@ impl Translator<'_> {
 
     fn translate_in_class(&mut self, c: char) -> Result<(), PatternError> {
         match c {
-            // The end of a range is a literal character, whichever it is.
+            // Any character is literal at the end of a range.
             _ if self.last_item == ClassItem::Dash => self.emit_class_char(c),
             '[' => self.open_class()?,
             ']' => {
@@ -300,7 +295,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// `&&` between two classes.
+    /// Translates `&&` between two classes.
     fn translate_intersection(&mut self) -> Result<(), PatternError> {
         let right = self.rest.get(1..).unwrap_or_default();
         let negated = self.classes.last() == Some(&true);
@@ -315,7 +310,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// A character of a class that was written without a backslash.
+    /// Emits an unescaped member of a class.
     fn emit_class_char(&mut self, c: char) {
         if matches!(c, '^' | '&' | '~' | '-' | '[' | ']') {
             self.emit_escaped(c);
@@ -325,13 +320,13 @@ impl Translator<'_> {
         self.record_char();
     }
 
-    /// A character that stands for itself, in a class or not.
+    /// Emits a literal character, inside or outside a class.
     fn emit_literal(&mut self, c: char) {
         self.emit_escaped(c);
         self.record_char();
     }
 
-    /// Notes that the last output is one character, which may also end a range.
+    /// Records that the last output was a single character, which may complete a range.
     fn record_char(&mut self) {
         self.last_item = match self.last_item {
             ClassItem::Dash => ClassItem::Set,
@@ -339,7 +334,6 @@ impl Translator<'_> {
         };
     }
 
-    /// A class that stands for several characters.
     fn emit_class(&mut self, class: &str) -> Result<(), PatternError> {
         if self.last_item == ClassItem::Dash && !self.classes.is_empty() {
             return Err(error("a range in a character class ends in a class"));
@@ -385,7 +379,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// A back-reference with `len` more bytes; the superset accepts any text in its place.
+    /// Copies a backreference with `len` more bytes. The superset accepts any text in its place.
     fn emit_backreference(&mut self, c: char, len: usize) {
         self.needs_backtracking = true;
         self.out.push('\\');
@@ -493,7 +487,7 @@ fn posix_class(name: &str) -> Option<&'static str> {
     })
 }
 
-/// General categories such as `L` or `Lu`, also with Java's prefix `Is`.
+/// Parses a Unicode general category such as `L` or `Lu`, with or without Java's `Is` prefix.
 fn general_category(name: &str) -> Option<&str> {
     const CATEGORIES: [&str; 14] = [
         "L", "Lu", "Ll", "Lt", "Lm", "Lo", "M", "N", "Nd", "P", "S", "Z", "Zs", "C",

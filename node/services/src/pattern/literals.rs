@@ -1,8 +1,8 @@
-//! Finds literals that every text covered by a pattern must contain.
+//! Extracts the literals that every match of a pattern must contain.
 //!
-//! A search over many patterns looks for these first. Each set is necessary by itself: the caller
-//! chooses the one that it shares with the fewest other patterns. A pattern without any, such as
-//! `.*`, has to be tried for every text.
+//! The registry searches for these before it tries any pattern. Each set is a necessary condition
+//! on its own, so the caller can pick the most selective. A pattern without literals, such as `.*`,
+//! must be tried on every input.
 
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use regex_syntax::hir::{Hir, HirKind};
@@ -10,18 +10,17 @@ use regex_syntax::hir::{Hir, HirKind};
 /// Literals of which a text must contain at least one.
 pub type LiteralSet = Vec<Vec<u8>>;
 
-/// Most places of a pattern at which literals are looked for.
+/// Limits the positions in a pattern from which literals are extracted.
 const MAX_POSITIONS: usize = 16;
-/// Most parts of a pattern that make up one literal.
+/// Limits the consecutive parts that are joined into one literal.
 const MAX_PARTS: usize = 8;
-/// Most literals of a set.
 const MAX_SET_SIZE: usize = 32;
-/// Longest literal; a longer one would not exclude more.
+/// Longer literals would not be more selective.
 const MAX_LITERAL_LEN: usize = 64;
-/// Shorter ones occur in every URL.
+/// Shorter literals occur in every URL.
 const MIN_LITERAL_LEN: usize = 2;
 
-/// Finds the sets; the pattern is in the syntax of the linear engine.
+/// Extracts the literal sets from a pattern in `regex` syntax.
 pub(super) fn required_literals(pattern: &str) -> Vec<LiteralSet> {
     let Ok(hir) = regex_syntax::parse(pattern) else {
         return Vec::new();
@@ -36,7 +35,7 @@ pub(super) fn required_literals(pattern: &str) -> Vec<LiteralSet> {
         .limit_literal_len(MAX_LITERAL_LEN)
         .limit_total(MAX_SET_SIZE);
     let positions = parts.iter().enumerate().filter(|(_, part)| {
-        // Other parts begin with nothing that a later literal would not cover as well.
+        // Other parts yield nothing that a later literal does not.
         matches!(part.kind(), HirKind::Literal(_) | HirKind::Alternation(_))
     });
     positions
@@ -55,7 +54,7 @@ pub(super) fn required_literals(pattern: &str) -> Vec<LiteralSet> {
         .collect()
 }
 
-/// The parts that must follow each other in a match, without the groups around them.
+/// Collects the consecutive parts of a pattern, looking through groups.
 fn flatten<'h>(hir: &'h Hir, parts: &mut Vec<&'h Hir>) {
     match hir.kind() {
         HirKind::Concat(inner) => inner.iter().for_each(|part| flatten(part, parts)),
@@ -64,8 +63,9 @@ fn flatten<'h>(hir: &'h Hir, parts: &mut Vec<&'h Hir>) {
     }
 }
 
-/// A usable set, in which only ASCII occurs: the pattern and the search treat other letters
-/// differently. `None` when one literal is useless, because then the whole set is.
+/// Lowercases and minimizes a set. Literals are cut at the first non-ASCII byte, because the index
+/// folds only ASCII case. Returns `None` if any literal is too short, which makes the whole set
+/// useless.
 fn normalize_set<'l>(literals: impl Iterator<Item = &'l [u8]>) -> Option<Vec<Vec<u8>>> {
     let mut set: Vec<Vec<u8>> = literals
         .map(|literal| {

@@ -1,12 +1,13 @@
-//! The patterns of definitions: Java regular expressions, translated or refused.
+//! Java regular expressions, as used in service definitions.
 //!
-//! Definitions are written for `java.util.regex`. Constructs with the same meaning here are kept,
-//! others are translated (`\d`, `\w`, `\s`, `.`, `\Q..\E`, POSIX classes), and a construct that
-//! cannot be translated is an error that names it: a pattern never silently matches more or less
-//! than its author meant. Look-around, back-references, atomic groups and possessive quantifiers
-//! run on a backtracking engine with a step limit; reaching the limit is an error of the match,
-//! which callers treat as a refusal. Before that engine starts, a linear one checks whether the
-//! same pattern without those constructs covers the text, which is seldom the case.
+//! Definitions are written for `java.util.regex`. Constructs with a different meaning in Rust are
+//! translated (`\d`, `\w`, `\s`, `.`, `\Q..\E`, POSIX classes) or rejected by name, so that a
+//! pattern never silently matches more or less than intended.
+//!
+//! Lookaround, backreferences, atomic groups and possessive quantifiers run on a backtracking
+//! engine with a step limit. Reaching the limit is an error, and callers then deny access. A
+//! linear-time prefilter, built from the pattern without those constructs, rejects most inputs
+//! before that engine starts.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -20,25 +21,23 @@ mod host;
 mod java;
 mod literals;
 
-/// Largest pattern, in bytes.
+/// The maximum length of a pattern.
 pub const MAX_PATTERN_BYTES: usize = 4096;
-/// Largest compiled pattern, in bytes.
 const MAX_COMPILED_BYTES: usize = 2 * 1024 * 1024;
-/// Most steps of one backtracking match; a few milliseconds.
+/// Limits one match to a few milliseconds.
 const MAX_BACKTRACK_STEPS: usize = 50_000;
 
-/// Why a pattern is refused, and how to correct it.
+/// Why a pattern is invalid, and how to correct it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PatternError(pub String);
 
-/// The match could not be decided: it would take too many steps, or ignoring upper and lower case
-/// would mean something else than in Java.
+/// A match exceeded the step limit, or depends on case folding that differs from Java's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the pattern cannot be evaluated for this input")]
 pub struct UndecidableMatchError;
 
-/// How much of the text the pattern must cover.
+/// How much of the input a pattern must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MatchMode {
     /// The whole text (Java's `matches`).
@@ -51,9 +50,9 @@ pub enum MatchMode {
 #[derive(Clone)]
 pub struct Pattern {
     source: String,
-    /// A pattern in the syntax of the linear engine that covers at least the same texts.
+    /// A pattern in `regex` syntax that matches at least the same inputs.
     superset: String,
-    /// Found out when they are first needed.
+    /// Computed on first use.
     required_literals: OnceLock<Vec<LiteralSet>>,
     engine: RegexEngine,
     mode: MatchMode,
@@ -70,7 +69,7 @@ enum RegexEngine {
     },
 }
 
-/// The linear engine in front of the backtracking one.
+/// A linear-time matcher, used as the prefilter of a backtracking pattern.
 #[derive(Clone)]
 enum LinearMatcher {
     Anchored(AnchoredRegex),
@@ -93,7 +92,7 @@ impl fmt::Debug for Pattern {
 }
 
 impl Pattern {
-    /// A text that is the same only for patterns that match the same texts.
+    /// Returns a string that two patterns share only if they match the same inputs.
     pub(crate) fn fingerprint(&self) -> String {
         format!(
             "{}{}{}",
@@ -158,10 +157,11 @@ impl Pattern {
         })
     }
 
-    /// Whether the text matches.
+    /// Returns whether `text` matches.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] when a backtracking pattern reaches its step limit, or a letter folds as in no Java.
+    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
+    /// Java's.
     pub fn matches(&self, text: &str) -> Result<bool, UndecidableMatchError> {
         self.check_case_folding(text)?;
         match &self.engine {
@@ -177,11 +177,12 @@ impl Pattern {
         }
     }
 
-    /// The texts of the groups of the first match, the whole match first; `None` for a group that
-    /// took no part.
+    /// Returns the capture groups of the first match, starting with the whole match. A group that
+    /// did not participate is `None`.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] when a backtracking pattern reaches its step limit, or a letter folds as in no Java.
+    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
+    /// Java's.
     pub fn groups(&self, text: &str) -> Result<Option<Vec<Option<String>>>, UndecidableMatchError> {
         self.check_case_folding(text)?;
         Ok(match &self.engine {
@@ -200,7 +201,7 @@ impl Pattern {
         })
     }
 
-    /// The number of groups that [`Pattern::groups`] returns besides the whole match.
+    /// Returns the number of capture groups, excluding the whole match.
     pub fn group_count(&self) -> usize {
         let total = match &self.engine {
             RegexEngine::Anchored(anchored) => anchored.groups_len(),
@@ -210,10 +211,11 @@ impl Pattern {
         total.saturating_sub(1)
     }
 
-    /// The text without what the pattern matches.
+    /// Removes all matches from `text`.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] when a backtracking pattern reaches its step limit, or a letter folds as in no Java.
+    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
+    /// Java's.
     pub fn remove_from(&self, text: &str) -> Result<String, UndecidableMatchError> {
         self.check_case_folding(text)?;
         match &self.engine {
@@ -227,9 +229,9 @@ impl Pattern {
         }
     }
 
-    /// Two characters beyond ASCII fold to ASCII letters here, but not in Java. A text with one of them
-    /// is not decided: "no match" would pass it on to the next definition, or release a value that must
-    /// be withheld.
+    /// Rejects the long s and the Kelvin sign, which fold to ASCII letters in Rust but not in Java.
+    /// Reporting a mismatch instead could fall through to the next definition, or release a value
+    /// that must be withheld.
     fn check_case_folding(&self, text: &str) -> Result<(), UndecidableMatchError> {
         if self.ignore_case && text.contains(['\u{17f}', '\u{212a}']) {
             return Err(UndecidableMatchError);
@@ -237,48 +239,49 @@ impl Pattern {
         Ok(())
     }
 
-    /// Whether matching may need many steps for one text.
+    /// Returns whether the pattern needs the backtracking engine.
     pub fn backtracks(&self) -> bool {
         matches!(self.engine, RegexEngine::Backtracking { .. })
     }
 
-    /// Sets of literals, in lower case: every text that the pattern covers contains at least one of
-    /// each set, in upper or lower case.
+    /// Returns sets of lowercase literals. Every match contains at least one literal from each set,
+    /// ignoring case.
     pub fn required_literals(&self) -> &[LiteralSet] {
         self.required_literals
             .get_or_init(|| literals::required_literals(&self.superset))
     }
 
-    /// Whether the pattern contains the whole host of a URL that it covers, so that only its author
+    /// Returns whether the pattern spells out the whole host of a matching URL, so that its author
     /// chose that host.
     pub fn pins_host(&self, url: &str) -> bool {
         host::pins_host(&self.superset, self.mode, url)
     }
 
-    /// Whether it covers http(s) URLs whose host it does not name.
+    /// Returns whether the pattern matches http(s) URLs whose host it does not spell out.
     pub fn leaves_host_open(&self) -> bool {
         host::leaves_host_open(&self.superset, self.mode)
     }
 
-    /// Whether it covers URLs of one host only, which it names.
+    /// Returns whether all matching URLs are on one literal host.
     pub fn is_single_host(&self) -> bool {
         host::is_single_host(&self.superset, self.mode)
     }
 
-    /// Whether it covers nothing longer than its own text: no other page, no query.
+    /// Returns whether matches have a maximum length, which excludes arbitrary paths and queries.
     pub fn is_bounded(&self) -> bool {
         let parsed = regex_syntax::parse(&self.superset);
         let has_max_len = parsed.is_ok_and(|hir| hir.properties().maximum_len().is_some());
         self.mode == MatchMode::Full && has_max_len
     }
 
-    /// The pattern as its author wrote it.
+    /// Returns the pattern as written.
     pub fn as_str(&self) -> &str {
         &self.source
     }
 }
 
-/// The last line of a compiler's message has the reason; the lines before it draw the pattern.
+/// Extracts the last line of a compiler error. The other lines only point at the position in the
+/// pattern.
 fn error_reason(message: &str) -> String {
     let last = message.lines().rev().find(|l| !l.trim().is_empty());
     let reason = last.unwrap_or(message).trim();

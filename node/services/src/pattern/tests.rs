@@ -1,4 +1,4 @@
-//! Tests which texts Java patterns cover here.
+//! Tests that translated patterns behave as they do in Java.
 
 use super::*;
 use proptest::prelude::*;
@@ -200,7 +200,7 @@ fn backtracking_stops_at_step_limit() {
     let pathological = compile_full(r"(a|a)*(a|a)*(a|aa)*\1b");
     let text = format!("{}xb", "a".repeat(4000));
     assert_eq!(pathological.matches(&text), Err(UndecidableMatchError));
-    // The linear engine notices at once that there is no `b` at the end.
+    // The prefilter rejects this input immediately, because it does not end in `b`.
     assert_eq!(pathological.matches(&"a".repeat(4000)), Ok(false));
 }
 
@@ -247,8 +247,6 @@ proptest! {
         prop_assert_eq!(pattern.matches(&other), Ok(other == text));
     }
 
-    /// Comparing the literal beginning separately gives the same result as one expression for the
-    /// whole pattern.
     #[test]
     fn literal_prefix_optimization_preserves_matches(
         pattern in "\\^?[ask:/.é]{0,4}(\\(\\?-i\\)k)?[ask\\[\\]^.]{0,4}(\\(b\\|c\\))?(\\.\\*|[a-c]\\+|\\?)?\\$?",
@@ -268,7 +266,7 @@ proptest! {
         }
     }
 
-    /// A pattern that covers a whole text is also found in it.
+    /// Also checks that a full match implies a partial match.
     #[test]
     fn compiling_never_panics(pattern in "[\\[\\](){}?*+.^$|\\\\a-cQEdwpu0-9<>=!:&~,-]{0,40}") {
         let full = Pattern::compile(&pattern, MatchMode::Full, true);
@@ -282,7 +280,6 @@ proptest! {
         }
     }
 
-    /// Brackets that do not pair up are refused wherever they stand.
     #[test]
     fn unbalanced_bracket_is_rejected(
         before in "[a-c.|]{0,3}(\\([a-c]{1,2}\\))?",
@@ -296,8 +293,8 @@ proptest! {
         prop_assert!(Pattern::compile(&pattern, MatchMode::Full, true).is_ok(), "{}", pattern);
     }
 
-    /// Where a pattern names a host, it names no other host at the same place, and with escaped dots it
-    /// covers none.
+    /// If a pattern pins a host, it does not pin a substituted one. With its dots escaped, it does
+    /// not even match one.
     #[test]
     fn pinned_host_cannot_be_substituted(
         host in "(a|b|\\.|\\\\\\.|\\.\\?|\\[\\^/\\]|\\[ab\\]|\\(a\\|b\\)|a\\?|a\\+|\\(a\\|\\.\\*\\)|\\.\\*|\\\\w|ab|\\(b:\\)\\?){1,4}",

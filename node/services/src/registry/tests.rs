@@ -1,4 +1,4 @@
-//! Tests which definition applies, and how many are tried.
+//! Tests of registry lookups.
 
 use super::*;
 use crate::definition::DefinitionReport;
@@ -50,8 +50,8 @@ fn sorts_by_lowercase_name_then_pattern() {
     assert_eq!(ids, [4, 3, 2, 1]);
 }
 
-/// The sender of a request must not choose the definition through the spelling of a URL; an author who
-/// writes a spelling into a definition means it.
+/// The sender must not be able to pick a definition by respelling a URL, but a spelling that
+/// appears in a definition is intentional.
 #[test]
 fn unnormalized_url_needs_literal_match() {
     let url_for = |path: &str| format!("https://a.edu{path}");
@@ -143,7 +143,7 @@ fn unnormalized_url_needs_literal_match() {
             url_for("/app/x"),
             Some(1),
         ),
-        // The same rules for both.
+        // Both definitions have the same rules.
         (
             r"^https://a\.edu:443/.*",
             r"^https://a\.edu/.*",
@@ -180,7 +180,6 @@ fn default_port_cannot_select_laxer_definition() {
     );
 }
 
-/// A definition for service providers.
 fn saml_service(
     id: i64,
     order: i32,
@@ -292,7 +291,7 @@ fn sp_missing_from_metadata_uses_next_definition() {
     assert_eq!(restricted.service_provider("urn:sp", &[]).unwrap().id, 3);
 }
 
-/// `count` definitions of the kinds that institutions have.
+/// Builds `count` typical definitions and a catch-all.
 fn campus_snapshot(count: i64) -> RegistrySnapshot {
     let pattern = |n: i64| match n % 6 {
         0 => format!(r"^https://app{n}\.example\.edu/.*"),

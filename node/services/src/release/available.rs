@@ -2,11 +2,11 @@
 
 use castor_user::attributes::{Attribute, Attributes};
 
-/// Borrows them, so that a validation copies only what it releases.
+/// Borrows the attributes, so that a validation copies only what it releases.
 pub(super) struct AvailableAttributes<'a>(Vec<&'a Attribute>);
 
 impl<'a> AvailableAttributes<'a> {
-    /// The user's own attributes, overridden by those that earlier policies have released.
+    /// Overlays the user's attributes with those that earlier policies have released.
     pub(super) fn new(source: &'a [Attribute], released: &'a Attributes) -> Self {
         let mut merged = Vec::with_capacity(source.len() + released.len());
         merged.extend(source);

@@ -1,7 +1,8 @@
-//! The attributes that federations expect and that few directories have: identifiers, scoped values, assurance.
+//! Computes attributes that federations expect but few directories have: identifiers, scoped values
+//! and assurance.
 //!
-//! What the person has counts, and only what is missing is computed. The formulas are those of a Shibboleth identity provider,
-//! so that services know people after a move.
+//! The user's own values take precedence. The formulas match those of the Shibboleth IdP, so that
+//! identifiers survive a migration.
 
 use aws_lc_rs::digest;
 use base64::Engine as _;
@@ -28,15 +29,15 @@ const AFFILIATIONS: [&str; 8] = [
     "library-walk-in",
 ];
 const ASSURANCE: &str = "eduPersonAssurance";
-/// Whoever sends a value of the REFEDS Assurance Framework sends this one, too.
+/// This value must accompany any other value of the REFEDS Assurance Framework.
 const REFEDS_ASSURANCE: &str = "https://refeds.org/assurance";
-/// Most characters on each side of the `@` of an identifier.
+/// The maximum length on each side of the `@` in an identifier.
 const MAX_PART_LEN: usize = 127;
 
-/// Why an attribute cannot be made, and what that is about.
+/// Why an attribute cannot be computed, and a detail for the message.
 type MissingReason = (ReleaseRule, String);
 
-/// A person at a service.
+/// The inputs for computing a user's identifiers at an SP.
 struct IdentifierContext<'a> {
     principal: &'a User,
     provider: &'a RequestingSp<'a>,
@@ -44,13 +45,14 @@ struct IdentifierContext<'a> {
     generator: Option<&'a PersistentIdGenerator>,
 }
 
-/// The attributes of a person with those that are computed, and the reason for each that cannot be.
+/// Returns the user's attributes plus the computed ones, and a reason for each that could not be
+/// computed.
 pub(super) fn compute_attributes(
     principal: &User,
     provider: &RequestingSp<'_>,
     generator: Option<&PersistentIdGenerator>,
 ) -> (Attributes, Vec<ReleaseDecision>) {
-    // *Security*: the login hook must not give the source of an identifier.
+    // *Security*: identifiers must not be derived from the login hook's attributes.
     let account = principal.without_origin(AttributeOrigin::Hook);
     let context = IdentifierContext {
         principal: &account,
@@ -132,9 +134,10 @@ impl IdentifierContext<'_> {
         self.generator.ok_or((ReleaseRule::NoSalt, String::new()))
     }
 
-    /// What stands for the person in an identifier.
+    /// Returns the value from which the user's identifier is derived.
     ///
-    /// *Security*: the user name does not replace a missing attribute, because it may be somebody else's value of it.
+    /// *Security*: a missing attribute does not fall back to the user name, which may equal another
+    /// user's value of that attribute.
     fn source_value(&self, attribute: Option<&String>) -> Result<&str, MissingReason> {
         let Some(name) = attribute else {
             return Ok(self.principal.name.as_str());
@@ -182,7 +185,8 @@ impl IdentifierContext<'_> {
         }
     }
 
-    /// Services ignore case in it, so a stored name in Base64 is written in Base32: the same digest, as federations demand.
+    /// SPs compare `pairwise-id` case-insensitively, so a stored Base64 digest is re-encoded in
+    /// Base32, as federations require.
     fn pairwise_id(&self) -> Result<String, MissingReason> {
         let stored = self.provider.stored_name.and_then(|name| {
             let is_mixed_case = name != name.to_lowercase() && name != name.to_uppercase();
@@ -211,7 +215,7 @@ impl IdentifierContext<'_> {
     }
 }
 
-/// Whether a value has the form of `subject-id` and `pairwise-id`.
+/// Returns whether a value has the syntax of `subject-id` and `pairwise-id`.
 fn is_valid_identifier(value: &str) -> bool {
     let parts = value.split_once('@');
     parts.is_some_and(|(id, scope)| is_valid_part(id, '=') && is_valid_part(scope, '.'))

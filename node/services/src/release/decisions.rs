@@ -1,4 +1,4 @@
-//! Sums up what the policies of a definition have decided for a SAML application: one reason for each attribute.
+//! Summarizes the release decisions for an SP as one reason per attribute.
 
 use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
@@ -6,11 +6,11 @@ use super::provider::RequestingSp;
 use crate::attribute_names::{is_same_attribute, is_scoped, short_name};
 use castor_user::attributes::Attributes;
 
-/// Most attributes that are said to be held back: metadata can request a thousand.
+/// Limits the withheld attributes in a summary, because metadata can request a thousand.
 const MAX_WITHHELD: usize = 40;
 
-/// The reason for each released attribute, then for each that a policy or the application wanted in vain. `lacks` says why
-/// attributes could not be computed.
+/// Returns a reason for each released attribute, and then for each withheld one that a policy or
+/// the SP asked for. `failures` explains the attributes that could not be computed.
 pub(super) fn summarize(
     released: &Attributes,
     provider: &RequestingSp<'_>,
@@ -33,7 +33,8 @@ pub(super) fn summarize(
         }
     };
     let mut summary: Vec<ReleaseDecision> = released.iter().map(reason).collect();
-    // What a policy would have released says more than that another one would not.
+    // Put the most informative reasons first: those from a policy that would have released the
+    // attribute.
     decisions.sort_by_key(|entry| match entry.rule {
         _ if entry.released => 0,
         ReleaseRule::NoValue | ReleaseRule::NoRequestedValue | ReleaseRule::NoStudentIdentifier => {
@@ -63,8 +64,8 @@ pub(super) fn summarize(
     summary
 }
 
-/// A warning for each attribute with a scope that the metadata of the identity provider does not have. Services compare them
-/// letter by letter.
+/// Returns a warning for each attribute with a scope that is not in the IdP's metadata. SPs compare
+/// scopes exactly.
 pub(super) fn scope_warnings(released: &Attributes, scopes: &[String]) -> Vec<ReleaseDecision> {
     let check = |(name, values): &(String, Vec<String>)| {
         let is_scoped = is_scoped(name);

@@ -1,6 +1,7 @@
-//! Castor's own policy for all services of a federation: each gets what its categories stand for, and what it may request.
+//! Castor's release policy for the SPs of a federation. Each SP receives the bundles of its entity
+//! categories, and the attributes that it is allowed to request.
 //!
-//! Of the three access categories the strictest counts. All others add up.
+//! Of the three access categories, only the strictest applies. All other categories are additive.
 
 use castor_api::decisions::{ReleaseDecision, ReleaseRule};
 
@@ -12,11 +13,11 @@ use castor_user::attributes::Attributes;
 
 /// The entity attribute with which a service asks for `subject-id` or `pairwise-id`.
 const SUBJECT_ID_REQUEST: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
-/// The attribute that has the European Student Identifier among its values, and what that begins with.
+/// The attribute that carries the European Student Identifier, among other values.
 const UNIQUE_CODE: &str = "schacPersonalUniqueCode";
 const ESI_PREFIX: &str = "urn:schac:personalUniqueCode:int:esi:";
 
-/// What every service may require that may require anything: who somebody is, and where they belong.
+/// The identity and affiliation attributes that can be requested by default.
 const DEFAULT_REQUESTABLE: &[&str] = &[
     SUBJECT_ID,
     PAIRWISE_ID,
@@ -60,7 +61,7 @@ pub enum EntityCategory {
 }
 
 impl EntityCategory {
-    /// All of them; the access categories come first, the strictest before the others.
+    /// All categories, starting with the access categories from strictest to broadest.
     pub const ALL: [Self; 6] = [
         Self::Anonymous,
         Self::Pseudonymous,
@@ -70,7 +71,8 @@ impl EntityCategory {
         Self::StudentIdentifier,
     ];
 
-    /// The categories that a word in a definition stands for; none if it is unknown.
+    /// Parses a category name, a URI, or `access` for all three access categories. Returns nothing
+    /// for an unknown name.
     pub fn parse(name: &str) -> Vec<Self> {
         let matches = |category: &Self| {
             category.name() == name
@@ -80,7 +82,7 @@ impl EntityCategory {
         Self::ALL.into_iter().filter(matches).collect()
     }
 
-    /// Its word in definitions.
+    /// Returns the name used in definitions.
     pub fn name(self) -> &'static str {
         match self {
             Self::Anonymous => "anonymous",
@@ -92,7 +94,7 @@ impl EntityCategory {
         }
     }
 
-    /// Its values in metadata.
+    /// Returns the URIs used in metadata.
     pub fn uris(self) -> &'static [&'static str] {
         match self {
             Self::Anonymous => &["https://refeds.org/category/anonymous"],
@@ -116,7 +118,7 @@ impl EntityCategory {
         )
     }
 
-    /// What a service gets without requesting it.
+    /// Returns the attributes that an SP receives without requesting them.
     fn bundle(self) -> &'static [&'static str] {
         match self {
             Self::Anonymous => &["eduPersonScopedAffiliation", "schacHomeOrganization"],
@@ -150,32 +152,33 @@ impl EntityCategory {
     }
 }
 
-/// The members of a `FederationAttributeReleasePolicy`.
+/// The settings of a `FederationAttributeReleasePolicy`.
 #[derive(Debug, Clone, Default)]
 pub struct FederationPolicy {
-    /// The categories that it serves.
+    /// The enabled categories.
     pub categories: Vec<EntityCategory>,
-    /// Registrars whose services get what they require without a category.
+    /// Registrars whose SPs receive their required attributes without needing a category.
     pub requested_from: Vec<String>,
-    /// What services may require besides the usual attributes.
+    /// Attributes that can be requested in addition to the default ones.
     pub requestable: Vec<String>,
-    /// What every service gets.
+    /// Attributes that every SP receives.
     pub always: Vec<String>,
-    /// What no service gets.
+    /// Attributes that no SP receives.
     pub withheld: Vec<String>,
-    /// The registrars for whose services it releases anything; empty for all.
+    /// Restricts the policy to the SPs of these registrars, unless empty.
     pub registrars: Vec<String>,
     /// Whether every service gets the identifier that it asks for with `subject-id:req`.
     pub identifier_for_all: bool,
-    /// Whether Research and Scholarship has `eduPersonTargetedID`, even if the service does not request it.
+    /// Whether the Research and Scholarship bundle includes `eduPersonTargetedID` even if it is not
+    /// requested.
     pub targeted_id: bool,
 }
 
-/// Attributes, each with a ground for or against it. One ground in favour is enough.
+/// Verdicts by attribute name. An attribute is released if any of its verdicts allows it.
 type AttributeVerdicts<'a> = Vec<(&'a str, ReleaseVerdict<'a>)>;
 
 impl FederationPolicy {
-    /// What a service gets of these attributes. Adds a decision for each ground.
+    /// Selects the attributes for an SP, and records a decision for each verdict.
     pub(super) fn select(
         &self,
         available: &AvailableAttributes<'_>,
@@ -190,7 +193,7 @@ impl FederationPolicy {
             };
             decisions.push(match values {
                 Ok(values) => {
-                    // One ground may stand for other values than another.
+                    // Different verdicts may allow different values.
                     MergeStrategy::Multivalued
                         .merge(&mut selected, vec![(name.to_owned(), values)]);
                     ReleaseDecision::released(name, verdict.rule, verdict.detail)
@@ -271,7 +274,7 @@ impl FederationPolicy {
         if self.targeted_id || requested.any(|entry| is_same_attribute(&entry.name, TARGETED_ID)) {
             verdicts.extend(research.map(|verdict| (TARGETED_ID, verdict)));
         }
-        // Research and Scholarship names the person anyway.
+        // The Research and Scholarship bundle identifies the user anyway.
         let for_all = self.identifier_for_all.then_some(baseline);
         let id_permission = best_verdict([request_permission, research, for_all]);
         verdicts.extend(self.requested_identifier(provider, id_permission, &verdicts));
@@ -283,7 +286,7 @@ impl FederationPolicy {
         verdicts
     }
 
-    /// The categories that a service claims, and whether each counts.
+    /// Returns a verdict for each category that the SP claims.
     fn evaluate_categories(
         &self,
         provider: &RequestingSp<'_>,
@@ -294,7 +297,7 @@ impl FederationPolicy {
         });
         let mut strictest = None;
         let verdicts = claimed.map(|category| {
-            // A strict category that is switched off does not open the way for a wider one.
+            // A stricter category suppresses broader ones even if it is disabled.
             let has_stricter =
                 category.is_access() && *strictest.get_or_insert(category) != category;
             let verdict = if !self.categories.contains(&category) {
@@ -312,7 +315,8 @@ impl FederationPolicy {
         verdicts.collect()
     }
 
-    /// Why a service gets what it requires, or does not although it claims a reason.
+    /// Decides whether the SP's required attributes are released, by the Code of Conduct or by its
+    /// registrar. Returns `None` if it claims neither.
     fn request_permission<'a>(
         &self,
         provider: &RequestingSp<'a>,
@@ -328,7 +332,8 @@ impl FederationPolicy {
         best_verdict([by_category, by_registrar])
     }
 
-    /// *Security*: only `Name` says which attribute is meant. The registrar has checked that one, and not `FriendlyName`.
+    /// *Security*: requests are matched by `Name` only, because the registrar does not review
+    /// `FriendlyName`.
     fn evaluate_requests<'a>(
         &self,
         provider: &RequestingSp<'a>,
@@ -353,7 +358,7 @@ impl FederationPolicy {
         verdicts.collect()
     }
 
-    /// The identifier that a service asks for with `subject-id:req`. For `any` it gets only one.
+    /// Evaluates the SP's `subject-id:req`. For `any`, only one identifier is released.
     fn requested_identifier<'a>(
         &self,
         provider: &RequestingSp<'a>,
@@ -387,7 +392,7 @@ impl FederationPolicy {
         Some((name, verdict))
     }
 
-    /// The categories whose services get all that the category stands for.
+    /// Returns the enabled categories of whose bundle nothing is withheld.
     pub(super) fn supported_categories(&self) -> impl Iterator<Item = EntityCategory> {
         let is_withheld = |name: &&str| {
             self.withheld
@@ -398,7 +403,7 @@ impl FederationPolicy {
         categories.filter(move |entry| !entry.bundle().iter().any(is_withheld))
     }
 
-    /// What it releases, in words.
+    /// Describes the policy for operators.
     pub fn describe(&self) -> String {
         let categories: Vec<&str> = self
             .categories
@@ -421,7 +426,8 @@ impl FederationPolicy {
     }
 }
 
-/// The first ground that holds, or else the first. A category that is not served explains least.
+/// Picks the first verdict that allows release, or else the first denial. A disabled category is
+/// the least informative denial.
 fn best_verdict<const N: usize>(
     verdicts: [Option<ReleaseVerdict<'_>>; N],
 ) -> Option<ReleaseVerdict<'_>> {

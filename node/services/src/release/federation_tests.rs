@@ -1,4 +1,4 @@
-//! What the services of a federation get, and the reasons.
+//! Tests of attribute release to the SPs of a federation.
 
 use castor_api::decisions::ReleaseRule;
 use castor_config::{AttributeValueRule, Config, SubjectIdFormat};
@@ -19,7 +19,7 @@ const RESEARCH: &str =
     "displayName eduPersonPrincipalName eduPersonScopedAffiliation givenName mail sn";
 const ANONYMOUS: &str = "eduPersonScopedAffiliation schacHomeOrganization";
 
-/// A person at a service.
+/// A definition, an SP's metadata and a user.
 struct SpFixture {
     definition: Value,
     metadata: ServiceProvider,
@@ -46,7 +46,7 @@ fn chain(policies: &[Value]) -> Value {
 }
 
 impl SpFixture {
-    /// `requested` has `Name`s, each with `?` behind it unless it is required.
+    /// `requested` lists attribute names. A trailing `?` marks one as optional.
     fn new(policy: Value, categories: &str, requested: &str) -> Self {
         let requested = requested.split_whitespace().map(|name| {
             let is_required = !name.ends_with('?');
@@ -134,7 +134,7 @@ impl SpFixture {
         service.release_to_sp(&self.user, &provider).unwrap()
     }
 
-    /// The released attributes, sorted.
+    /// Returns the sorted names of the released attributes.
     fn names(&self) -> String {
         let mut names: Vec<String> = self
             .released()
@@ -152,7 +152,7 @@ impl SpFixture {
             .join(" ")
     }
 
-    /// The rules of all decisions about an attribute.
+    /// Returns the rules of all decisions about an attribute.
     fn rules(&self, name: &str) -> Vec<ReleaseRule> {
         let decisions = self.released().decisions.into_iter();
         decisions
@@ -166,7 +166,6 @@ fn default_sp(categories: &str, requested: &str) -> SpFixture {
     SpFixture::new(castor_policy(json!({})), categories, requested)
 }
 
-/// Gets these, whatever it is.
 fn always_releasing(names: &[&str]) -> SpFixture {
     SpFixture::new(castor_policy(json!({ "always": names })), "", "")
 }
@@ -411,7 +410,6 @@ fn esi_category_releases_only_student_identifier() {
     );
 }
 
-/// The values are those of `openssl dgst`, `base32` and `base64` for the texts that Shibboleth digests.
 #[test]
 fn login_hook_cannot_influence_identifiers() {
     let mut sp = always_releasing(&["subject-id", "pairwise-id", "eduPersonPrincipalName"]);

@@ -1,38 +1,37 @@
-//! Filters the attribute values that an application gets.
+//! Filters the attribute values that a service receives.
 
 use crate::pattern::Pattern;
 use castor_user::attributes::{self, Attributes};
 
-/// A filter of attribute values; an attribute of which no value is left is not released.
+/// A filter for attribute values. An attribute with no remaining value is not released.
 #[derive(Debug, Clone)]
 pub enum ValueFilter {
-    /// Releases values that the pattern covers, of every attribute.
+    /// Keeps the values that match a pattern, in all attributes.
     Pattern(Pattern),
-    /// Rules for single attributes.
+    /// Applies separate rules to each attribute.
     Mapped {
-        /// The name of an attribute and its rules: a value that one of them accepts is released.
+        /// The rules by attribute name. A value is kept if any rule accepts it.
         rules: Vec<(String, Vec<FilterRule>)>,
         /// Whether to release the values that do not match instead of those that do.
         reverse: bool,
         /// Whether attributes without rules are dropped.
         exclude_unmapped: bool,
     },
-    /// Everything that one of these releases; when several release the same attribute, the last
-    /// one's values count.
+    /// The union of several filters. If more than one keeps an attribute, the last one's values are
+    /// used.
     Chain(Vec<ValueFilter>),
 }
 
-/// One rule of an attribute.
+/// A rule for the values of one attribute.
 #[derive(Debug, Clone)]
 pub struct FilterRule {
-    /// What a value must match.
+    /// The pattern that a value must match.
     pub pattern: Pattern,
-    /// What is released instead of the value, with `$1` for the text of the first group.
+    /// A template that replaces the value. `$1` is the first capture group.
     pub replacement: Option<String>,
 }
 
 impl ValueFilter {
-    /// What remains of the attributes.
     pub(super) fn apply(&self, input: &Attributes) -> Attributes {
         let mut kept = Attributes::new();
         match self {
@@ -88,8 +87,8 @@ impl FilterRule {
     }
 }
 
-/// Puts the texts of groups into a template: `${1}` or `$1`, with `begin` and `end` around the
-/// number. A group that did not take part is empty. The inserted texts are not searched again.
+/// Substitutes capture groups for placeholders such as `${1}` or `$1`, which are delimited by
+/// `open` and `close`. An unmatched group is empty. Substituted text is not expanded again.
 pub(super) fn expand_template(
     template: &str,
     open: &str,

@@ -1,11 +1,11 @@
-//! Decides what an application learns about a person.
+//! Attribute release: which user name and attributes a service receives.
 //!
-//! This happens at validation, with the definition that is then in force: each policy selects
-//! attributes, names them and filters their values; several policies are merged; the user name
-//! comes last, because it may be taken from the released attributes.
+//! Release happens at validation, with the definition that is current then. Each policy selects
+//! attributes, renames them and filters their values, and the results are merged. The user name is
+//! produced last, because it may come from a released attribute.
 //!
-//! Policies for SAML applications can also look at their metadata ([`provider`], [`federation`]). They see attributes that are
-//! [`computed`], and give reasons ([`decisions`]).
+//! SAML policies can also use the SP's metadata ([`provider`], [`federation`]). They see
+//! [`computed`] attributes, and record their reasons ([`decisions`]).
 
 mod available;
 mod computed;
@@ -35,8 +35,8 @@ use castor_user::attributes::{self, Attribute, Attributes};
 use castor_user::{AttributeOrigin, User, is_internal};
 use provider::ReleaseVerdict;
 
-/// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
-/// clients.
+/// The element names of the CAS protocol. An attribute with such a name would corrupt the response
+/// for clients.
 pub const RESERVED_NAMES: [&str; 10] = [
     "user",
     "proxy",
@@ -50,27 +50,28 @@ pub const RESERVED_NAMES: [&str; 10] = [
     "proxyTicket",
 ];
 
-/// What a service learns about a person.
+/// The user name and attributes that a service receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReleasedAttributes {
-    /// The user name in the form that the service wants.
+    /// The user name at this service.
     pub user: String,
-    /// The attributes it may see.
+    /// The released attributes.
     pub attributes: Attributes,
-    /// Whether it also learns the facts about the sign-in.
+    /// Whether the service also receives the authentication attributes.
     pub authentication: bool,
-    /// Why a SAML application gets each attribute or does not, if a policy looks at its metadata; and warnings of scopes.
+    /// Why each attribute was released or withheld, if a policy depends on the SP. Also holds
+    /// warnings about scopes.
     pub decisions: Vec<ReleaseDecision>,
 }
 
-/// Which attributes an application sees.
+/// The release policies of a service.
 #[derive(Debug, Clone)]
 pub struct AttributeRelease {
-    /// In the order in which they are merged.
+    /// The policies, in merge order.
     pub policies: Vec<ReleasePolicy>,
     /// What happens to an attribute that two policies release.
     pub merging: MergeStrategy,
-    /// Whether it also learns the facts about the sign-in.
+    /// Whether the service also receives the authentication attributes.
     pub authentication: bool,
     /// Names that are never released, because the protocol needs them for itself.
     pub reserved: &'static [&'static str],
@@ -79,74 +80,75 @@ pub struct AttributeRelease {
 /// One release policy.
 #[derive(Debug, Clone)]
 pub struct ReleasePolicy {
-    /// The selection of attributes.
+    /// Selects the attributes.
     pub selection: AttributeSelection,
-    /// The selection of their values.
+    /// Filters their values.
     pub filter: Option<ValueFilter>,
-    /// The attribute under which the user name is released as well, unless the person has an
-    /// attribute with that name.
+    /// Also releases the user name under this name, unless an attribute with the name is already
+    /// selected.
     pub principal_id_attribute: Option<String>,
-    /// Whether people are told what a SAML application learns; `None` if the settings decide.
+    /// Whether users are shown what an SP receives. `None` uses the global setting.
     pub notice: Option<bool>,
-    /// The service providers for which it releases anything; `None` for all applications.
+    /// Restricts the policy to certain SPs.
     pub condition: Option<SpCondition>,
 }
 
-/// For whom, and for which application, attributes are released.
+/// The user and the service that attributes are released for.
 #[derive(Clone, Copy)]
 struct ReleaseContext<'a> {
     principal: &'a User,
-    /// Its URL or entity id.
+    /// The service URL or entity id.
     service: &'a str,
     key: Option<&'a ServicePublicKey>,
-    /// The user name there, once it is known.
+    /// The user name at the service, once it is known.
     user: Option<&'a str>,
-    /// The SAML application, if a policy looks at it and its metadata is known.
+    /// The SP, if a policy depends on it and its metadata is known.
     provider: Option<&'a RequestingSp<'a>>,
 }
 
 /// What happens to an attribute that two policies release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MergeStrategy {
-    /// The later one counts.
+    /// The later policy wins.
     #[default]
     Replace,
-    /// The earlier one counts.
+    /// The earlier policy wins.
     Add,
-    /// The values of both; values that differ only in case count once.
+    /// The values are combined, and deduplicated ignoring case.
     Multivalued,
 }
 
-/// A selection of a person's attributes. Pairs are an attribute's name and a list.
+/// Which attributes a policy selects.
 #[derive(Debug, Clone)]
 pub enum AttributeSelection {
     /// No attribute.
     None,
-    /// All except those in the list.
+    /// All attributes except these.
     AllExcept(Vec<String>),
-    /// Those in the list.
+    /// Only these attributes.
     Allowed(Vec<String>),
-    /// An attribute, and the names under which it is released.
+    /// Maps each attribute to the names under which it is released.
     Mapped(Vec<(String, Vec<String>)>),
-    /// A name, and attributes: the first of them that has a value is released under this name.
+    /// Maps each released name to source attributes. The first that has a value is used.
     Linked(Vec<(String, Vec<String>)>),
     /// Fixed names and values.
     Static(Vec<(String, Vec<String>)>),
-    /// Those in the list, each value encrypted for the application.
+    /// These attributes, with each value encrypted for the service.
     Encrypted(Vec<String>),
-    /// The texts that a pattern finds in values.
+    /// The substrings that patterns extract from values.
     Extracted(Vec<ExtractionRule>),
     /// A pseudonym under this name.
     Pseudonym(String, PersistentIdGenerator),
-    /// Nothing here: its claims come with a scope, see `RegisteredService::tell`.
+    /// Claims that are released with an OIDC scope instead; see
+    /// `RegisteredService::release_claims`.
     Scope(ScopeClaims),
-    /// What the categories and requests of a SAML application stand for.
+    /// The attributes implied by an SP's entity categories and requests.
     Federation(FederationPolicy),
-    /// What the metadata of a SAML application requests.
+    /// The attributes that an SP's metadata requests.
     Requested {
-        /// Whether `FriendlyName` says which attribute is meant, and not `Name`.
+        /// Whether requests are matched by `FriendlyName` instead of `Name`.
         by_friendly_name: bool,
-        /// The attributes that it may request; empty for all.
+        /// The attributes that may be requested. If empty, all may.
         allowed: Vec<String>,
     },
 }
@@ -159,7 +161,7 @@ pub struct ExtractionRule {
     pub attribute: String,
     /// The pattern, which may match any part of a value.
     pub pattern: Pattern,
-    /// What is released, with `${1}` for the text of the first group.
+    /// The template for the released value. `${1}` is the first capture group.
     pub transform: String,
 }
 
@@ -190,7 +192,7 @@ impl AttributeSelection {
             Self::Mapped(map) => {
                 for (source, targets) in map {
                     for target in targets {
-                        // A person who has the attribute only under its new name has it, too.
+                        // The user may already have the attribute under its target name.
                         if let Some(values) = values(source).or_else(|| values(target)) {
                             attributes::set(&mut selected, target.clone(), values);
                         }
@@ -242,7 +244,7 @@ impl AttributeSelection {
         selected
     }
 
-    /// Keeps only the values that a SAML service requests of these attributes.
+    /// Keeps only the values that the SP requests.
     fn retain_requested(
         &self,
         selected: &mut Attributes,
@@ -276,11 +278,11 @@ impl AttributeSelection {
         }
     }
 
-    /// The attributes that it releases if the person has them, as far as it names any.
+    /// Returns the attributes that this selection would release if the user had them.
     fn expected_names(&self, context: ReleaseContext<'_>) -> Vec<String> {
         match self {
             Self::Allowed(names) => names.clone(),
-            // Others are further spellings of these, which nobody misses.
+            // The non-standard names are aliases, so their absence is not worth reporting.
             Self::Linked(map) => {
                 let names = map.iter().map(|(name, _)| name);
                 names
@@ -307,7 +309,7 @@ impl AttributeSelection {
     }
 }
 
-/// Without a key, or when a value is too long for it, nothing is released.
+/// Encrypts each value. A value is dropped if there is no key or it is too long.
 fn encrypt_values(name: &str, values: Vec<String>, key: Option<&ServicePublicKey>) -> Vec<String> {
     let encrypt = |value: &String| {
         let encrypted = key.and_then(|key| key.encrypt(value));
@@ -366,7 +368,7 @@ impl ReleasePolicy {
                 .extend(names.map(|(name, _)| {
                     ReleaseDecision::released(name, verdict.rule, verdict.detail)
                 }));
-            // What is released in the end outweighs this.
+            // The summary drops these entries for attributes that end up being released.
             decisions.extend(
                 expected.map(|name| {
                     ReleaseDecision::withheld(short_name(name), ReleaseRule::NoValue, "")
@@ -411,15 +413,16 @@ impl MergeStrategy {
 }
 
 impl AttributeRelease {
-    /// Whether people are told what a SAML application learns. As in Apereo CAS, one policy of a chain can switch it on, and only
-    /// all together can switch it off.
+    /// Returns whether users are shown what an SP receives. As in Apereo CAS, one policy in a chain
+    /// is enough to enable this.
     pub fn has_notice(&self, default: bool) -> bool {
         let mut policies = self.policies.iter();
         policies.any(|policy| policy.notice.unwrap_or(default))
             || (default && self.policies.is_empty())
     }
 
-    /// Whether a policy looks at the metadata or the request of a SAML application. Only then are attributes computed.
+    /// Returns whether a policy uses the SP's metadata or request. Attributes are computed only in
+    /// that case.
     pub fn depends_on_sp(&self) -> bool {
         self.policies.iter().any(|policy| {
             matches!(
@@ -429,7 +432,7 @@ impl AttributeRelease {
         })
     }
 
-    /// Whether a policy looks at something that counts only in signed metadata.
+    /// Returns whether a policy relies on statements that are trusted only in signed metadata.
     pub(crate) fn needs_signed_metadata(&self) -> bool {
         let trusts_metadata = |policy: &FederationPolicy| {
             !(policy.categories.is_empty()
@@ -445,7 +448,7 @@ impl AttributeRelease {
             })
     }
 
-    /// Castor's own policies for federations among its policies.
+    /// Returns the policies that use Castor's federation class.
     pub fn federations(&self) -> impl Iterator<Item = &FederationPolicy> {
         self.policies
             .iter()
@@ -461,7 +464,8 @@ impl AttributeRelease {
             .filter_map(|policy| policy.condition.as_ref())
     }
 
-    /// The entity categories for which it releases all attributes, as metadata names them. One may come twice.
+    /// Returns the URIs of the entity categories whose full bundle is released. May contain
+    /// duplicates.
     pub fn categories(&self) -> Vec<&str> {
         let native = self
             .federations()
@@ -476,7 +480,7 @@ impl AttributeRelease {
         native.chain(apereo.map(String::as_str)).collect()
     }
 
-    /// Of those on whose behalf a SAML application asks, the ones that make a difference: one for each policy at most.
+    /// Returns the requester ids that affect the release, at most one per policy.
     pub fn relevant_requesters(&self, ids: &[&str]) -> Vec<String> {
         let found = self.conditions().filter_map(|condition| match condition {
             SpCondition::Requester(pattern) => {
@@ -487,7 +491,7 @@ impl AttributeRelease {
         found.map(|id| (*id).to_owned()).collect()
     }
 
-    /// Later policies of a chain also see what earlier ones released.
+    /// Applies the policies in order. Later ones also see what earlier ones released.
     fn apply(
         &self,
         source: &[Attribute],
@@ -503,7 +507,7 @@ impl AttributeRelease {
         (released, decisions)
     }
 
-    /// The user name at an application, which gets the attributes in `released`.
+    /// Produces the user name at a service, given the attributes released to it.
     fn user_name(
         &self,
         username: &UsernameProvider,
@@ -528,8 +532,8 @@ impl AttributeRelease {
         username.resolve(&account, &released, context.service, context.key)
     }
 
-    /// What an application learns about a principal. It is named by its URL without `;jsessionid`, or its entity id. Attributes
-    /// with the name of a protocol element are never released. `None` when there is no user name for this principal.
+    /// Applies the policies for a service, given by its URL without `;jsessionid` or by its entity
+    /// id. Reserved names are never released. Returns `None` if no user name can be produced.
     pub(super) fn release_to(
         &self,
         principal: &User,
@@ -568,7 +572,8 @@ impl AttributeRelease {
             }
             None => Vec::new(),
         };
-        // Who has set no scope and serves no federation has applications that compare none.
+        // Without configured scopes or a federation policy, assume that the SPs do not check
+        // scopes.
         let scopes = provider.map(|provider| &provider.settings.scopes);
         if let Some(scopes) = scopes.filter(|scopes| depends_on_sp || !scopes.is_empty()) {
             decisions.extend(decisions::scope_warnings(&attributes, scopes));

@@ -1,7 +1,8 @@
-//! What a policy may know of a SAML application, and the conditions that look at it.
+//! The view of an SP that release policies get, and the conditions that test it.
 //!
-//! *Security*: an application writes its own metadata. Entity attributes and the registrar count only if the signature of the
-//! metadata was checked, so every policy reads them through [`RequestingSp::allow_if_verified`].
+//! *Security*: an SP writes its own metadata. Entity attributes and the registrar are trusted only
+//! if the metadata's signature was verified, so every policy must go through
+//! [`RequestingSp::allow_if_verified`].
 
 use castor_api::decisions::ReleaseRule;
 use castor_config as config;
@@ -13,24 +14,24 @@ use crate::saml::EntityFilter;
 /// The entity attribute whose values are categories.
 pub const ENTITY_CATEGORY: &str = "http://macedir.org/entity-category";
 
-/// A SAML application that asks for a person.
+/// The SP that attributes are released to.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestingSp<'a> {
-    /// What its metadata says.
+    /// The SP's metadata.
     pub metadata: &'a ServiceProvider,
-    /// The attributes that it requests: the set of its metadata that the request selects.
+    /// The requested attributes, from the set in the metadata that the request selects.
     pub requested: &'a [RequestedAttribute],
-    /// Whether the signature of the metadata was checked.
+    /// Whether the metadata's signature was verified.
     pub is_verified: bool,
-    /// On whose behalf it asks, if its request says so and has a good signature.
+    /// The `RequesterID`s of the request, if it has a valid signature.
     pub requesters: &'a [String],
-    /// The persistent name that another identity provider has given the person there.
+    /// The user's persistent `NameID` at this SP, if one was imported from another IdP.
     pub stored_name: Option<&'a str>,
     /// The settings from which attributes are computed.
     pub settings: &'a config::SamlConfig,
 }
 
-/// Why a policy releases attributes, or would if a signature confirmed it.
+/// Whether a rule allows an attribute to be released, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReleaseVerdict<'a> {
     pub(super) is_allowed: bool,
@@ -39,7 +40,7 @@ pub(super) struct ReleaseVerdict<'a> {
 }
 
 impl<'a> ReleaseVerdict<'a> {
-    /// The definition says so, whatever the application is.
+    /// The definition allows the release for any SP.
     pub(super) const UNCONDITIONAL: Self = Self::allow(ReleaseRule::Definition, "");
 
     pub(super) const fn allow(rule: ReleaseRule, detail: &'a str) -> Self {
@@ -60,7 +61,7 @@ impl<'a> ReleaseVerdict<'a> {
 }
 
 impl<'a> RequestingSp<'a> {
-    /// The values that the metadata has for an entity attribute, confirmed or not.
+    /// Returns the values of an entity attribute, whether or not the metadata is verified.
     pub(super) fn claimed_values<'n>(
         &self,
         name: &'n str,
@@ -70,7 +71,8 @@ impl<'a> RequestingSp<'a> {
             .map(|value| value.trim())
     }
 
-    /// Keeps the values that are wanted by a request that `is_meant`. Metadata can request an attribute several times.
+    /// Keeps the values that any applicable request asks for. Metadata can request an attribute
+    /// several times.
     pub(super) fn retain_requested(
         &self,
         values: &mut Vec<String>,
@@ -84,7 +86,7 @@ impl<'a> RequestingSp<'a> {
         values.retain(|value| requests.iter().any(|request| request.accepts_value(value)));
     }
 
-    /// What follows from a claim of the metadata.
+    /// Allows a release that relies on a claim in the metadata, if the metadata is verified.
     pub(super) fn allow_if_verified<'c>(
         &self,
         rule: ReleaseRule,
@@ -96,7 +98,7 @@ impl<'a> RequestingSp<'a> {
         }
     }
 
-    /// The registrar that the metadata names, if it is one of these.
+    /// Returns the SP's registrar if it is in `registrars`.
     pub(super) fn find_registrar(&self, registrars: &[String]) -> Option<&'a str> {
         let registrar = self.metadata.registrar.as_deref()?;
         let is_listed = registrars.iter().any(|item| item == registrar);
@@ -104,28 +106,28 @@ impl<'a> RequestingSp<'a> {
     }
 }
 
-/// For which SAML applications a policy releases anything.
+/// Selects the SPs to which a release policy applies.
 #[derive(Debug, Clone)]
 pub enum SpCondition {
-    /// Those with certain entity ids.
+    /// Selects by entity id.
     EntityIds(EntityFilter),
-    /// Those with an entity attribute.
+    /// Selects by an entity attribute.
     EntityAttribute {
-        /// Its name.
+        /// The attribute's name.
         name: String,
-        /// It must have all of these values; at least one.
+        /// The values that must all be present. Never empty.
         values: Vec<String>,
-        /// Entity ids that count as if they had it.
+        /// Entity ids that are selected even without the attribute.
         entity_ids: Vec<Pattern>,
     },
-    /// Those whose registrar has a part that the pattern finds.
+    /// Searches for a pattern in the registrar.
     Registrar(Pattern),
-    /// Those that ask on behalf of somebody in whose name the pattern finds a part.
+    /// Searches for a pattern in the request's `RequesterID`s.
     Requester(Pattern),
 }
 
 impl SpCondition {
-    /// `None` if the application does not even claim to meet it.
+    /// Returns `None` if the SP does not even claim to meet the condition.
     pub(super) fn evaluate<'a>(
         &'a self,
         entity_id: &str,

@@ -1,4 +1,4 @@
-//! Tests what applications learn, according to the policies of their definitions.
+//! Tests of release policies and user name providers.
 
 use super::*;
 use crate::RegisteredService;

@@ -1,4 +1,4 @@
-//! Makes the user name that an application gets.
+//! Produces the user name that a service receives.
 
 use std::fmt;
 
@@ -12,55 +12,54 @@ use crate::pattern::Pattern;
 use castor_user::attributes::{self, Attributes};
 use castor_user::{AttributeOrigin, User};
 
-/// How the user name is made.
+/// The `usernameAttributeProvider` of a definition.
 #[derive(Debug, Clone, Default)]
 pub struct UsernameProvider {
-    /// The value that it starts from.
+    /// The source of the name.
     pub source: UsernameSource,
-    /// What is removed from the value.
+    /// A pattern whose matches are removed from the name.
     pub remove: Option<Pattern>,
-    /// What is added after an `@`.
+    /// A scope to append after an `@`.
     pub scope: Option<String>,
-    /// Upper or lower case.
+    /// The case conversion.
     pub case: UsernameCase,
-    /// Whether it is encrypted for the application.
+    /// Whether the name is encrypted with the service's public key.
     pub encrypt: bool,
 }
 
 /// Where a user name comes from.
 #[derive(Debug, Clone, Default)]
 pub enum UsernameSource {
-    /// It is the principal's id.
+    /// The principal's id.
     #[default]
     Principal,
     /// The first value of an attribute; the principal's id when there is none.
     Attribute(String),
-    /// A pseudonym that differs from application to application.
+    /// A pseudonym that is different at each service.
     Anonymous(PersistentIdGenerator),
-    /// The same name for everybody.
+    /// The same name for all users.
     Static(String),
 }
 
-/// A pseudonym as Apereo CAS and the Shibboleth identity provider compute it: the SHA-1 digest of
-/// service, `!`, person, `!` and salt.
+/// Generates pseudonyms as Apereo CAS and the Shibboleth IdP do: the SHA-1 digest of
+/// `service!user!salt`.
 #[derive(Clone)]
 pub struct PersistentIdGenerator {
-    /// Known only to this definition: anybody who knows it can find out the person behind a
-    /// pseudonym.
+    /// The secret salt. Anyone who knows it can link a pseudonym to its user.
     pub salt: Zeroizing<String>,
-    /// Attribute whose first value stands for the person, instead of the principal's id.
+    /// An attribute whose first value is hashed instead of the principal's id.
     pub attribute: Option<String>,
-    /// How the digest is written.
+    /// The encoding of the digest.
     pub encoding: PseudonymEncoding,
 }
 
-/// How the digest of a pseudonym is written.
+/// The encoding of a pseudonym's digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PseudonymEncoding {
-    /// Base64, as Apereo CAS writes it, and Shibboleth in its older settings.
+    /// Base64, as used by Apereo CAS and by older Shibboleth configurations.
     #[default]
     Base64,
-    /// Base32, for applications that do not tell upper from lower case. Shibboleth can be set to it.
+    /// Base32, for services that ignore case. Shibboleth offers it as an option.
     Base32,
 }
 
@@ -70,10 +69,10 @@ impl fmt::Debug for PersistentIdGenerator {
     }
 }
 
-/// Upper or lower case of the user name.
+/// The case conversion applied to a user name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum UsernameCase {
-    /// As it is.
+    /// No conversion.
     #[default]
     AsIs,
     /// In upper case.
@@ -83,9 +82,9 @@ pub enum UsernameCase {
 }
 
 impl PersistentIdGenerator {
-    /// The pseudonym of a person at an application. `service` is its URL, or the entity id of a SAML 2 service provider.
+    /// Returns a user's pseudonym at a service, given by its URL or entity id.
     pub fn generate(&self, principal: &User, service: &str) -> String {
-        // *Security*: the login hook must not choose whose pseudonym a user has.
+        // *Security*: the login hook must not be able to select another user's pseudonym.
         let account = principal.without_origin(AttributeOrigin::Hook);
         let source = self
             .attribute
@@ -98,7 +97,7 @@ impl PersistentIdGenerator {
         )
     }
 
-    /// The same for the value that stands for a person.
+    /// Returns the pseudonym for a value that identifies a user.
     pub(super) fn generate_from_value(
         &self,
         value: &str,
@@ -121,7 +120,8 @@ impl PersistentIdGenerator {
     }
 }
 
-/// Base32 in upper case (RFC 4648). Without padding: a SHA-1 digest needs none.
+/// Encodes in uppercase Base32 (RFC 4648). Padding is not implemented, because a SHA-1 digest needs
+/// none.
 pub(super) fn base32(bytes: &[u8]) -> String {
     const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let quintets = bytes.chunks(5).flat_map(|chunk| {
@@ -142,7 +142,7 @@ fn first_value<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Optio
 }
 
 impl UsernameProvider {
-    /// Salt and source of the pseudonyms, if it makes any.
+    /// Returns the pseudonym generator, if this provider uses one.
     pub(super) fn generator(&self) -> Option<&PersistentIdGenerator> {
         match &self.source {
             UsernameSource::Anonymous(generator) => Some(generator),
@@ -150,7 +150,7 @@ impl UsernameProvider {
         }
     }
 
-    /// Whether it makes pseudonyms of an attribute that this person does not have.
+    /// Returns whether pseudonyms are derived from an attribute that this user lacks.
     pub fn lacks_source(&self, principal: &User) -> bool {
         let attribute = self
             .generator()
@@ -162,9 +162,8 @@ impl UsernameProvider {
         })
     }
 
-    /// The user name. An attribute is taken as it is released, or otherwise as the person has it.
-    /// `None` when nothing is left of the name, or it cannot be encrypted: the application is then
-    /// told nothing.
+    /// Produces the user name. A released attribute takes precedence over the user's own. Returns
+    /// `None` if the name is empty or cannot be encrypted, in which case nothing is released.
     pub(super) fn resolve(
         &self,
         principal: &User,

@@ -16,7 +16,7 @@ const SCOPE_POLICY_CLASSES: [(&str, &str); 6] = [
     ),
 ];
 
-/// The claims of a policy; `None` if its class is not one of them.
+/// Reads the claims of a scope policy. Returns `None` if `class` is not such a policy.
 pub(in super::super) fn read_scope_policy(
     policy: &mut FieldReader<'_, '_>,
     class: &str,

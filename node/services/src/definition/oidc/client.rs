@@ -1,4 +1,4 @@
-//! Reads by which name an application introduces itself, and how it proves that it is this application.
+//! Parses a client's id and credentials.
 
 use castor_oidc::Secret;
 use castor_oidc::jwk;
@@ -12,7 +12,6 @@ const CLIENT_SECRET: &str = "clientSecret";
 const AUTH_METHOD: &str = "tokenEndpointAuthenticationMethod";
 const JWKS: &str = "jwks";
 
-/// `clientId`
 pub(super) fn read_id(fields: &mut FieldReader<'_, '_>) -> String {
     const KEY: &str = "clientId";
     let id = fields.required_text(KEY, 512).unwrap_or_default();
@@ -26,7 +25,7 @@ fn is_expression(text: &str) -> bool {
     text.contains("${") || text.contains("#{")
 }
 
-/// The proof, and the file that has its keys.
+/// Returns the authentication method, and the location of the JWKS if it is in a file.
 pub(super) fn read_auth_method(
     fields: &mut FieldReader<'_, '_>,
 ) -> (ClientAuthMethod, Option<PublicKeyLocation>) {
@@ -51,7 +50,7 @@ pub(super) fn read_auth_method(
             fields.error_at(AUTH_METHOD, message);
         }
     }
-    // These keys encrypt tokens for the application, or say nothing.
+    // Without `private_key_jwt`, these keys could only serve to encrypt tokens.
     fields.ignore(&[JWKS]);
     if secrets.is_empty() && method.trim() != "none" {
         let message = "is missing, so the client must use PKCE with S256: without it, anyone who \
@@ -71,7 +70,7 @@ fn read_secrets(fields: &mut FieldReader<'_, '_>) -> Vec<Secret> {
         .map(Zeroizing::new)
         .into_iter()
         .collect();
-    // The name of this member since version 8.
+    // Apereo CAS uses this key since version 8.
     fields.for_each_object("clientSecrets", |mut entry| {
         secrets.extend(entry.scalar("value").map(Zeroizing::new));
         entry.finish(UnknownKeys::Reject);

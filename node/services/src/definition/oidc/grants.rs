@@ -1,4 +1,4 @@
-//! Reads in which ways an application may get tokens.
+//! Parses a client's grant types and response types.
 
 use super::super::reader::FieldReader;
 use crate::oidc::AllowedGrant;
@@ -18,8 +18,9 @@ const SUPPORTED_GRANTS: [(&str, AllowedGrant); 5] = [
     ),
 ];
 
-/// Those of an application that names none. In Apereo CAS it could use all of them. But with a device's code strangers can trick
-/// people, and a service may take an application's own token for that of a person, so these two have to be named.
+/// The grant types of a client that lists none. Apereo CAS allows all in that case. Castor requires
+/// two to be listed explicitly: device codes can be used for phishing, and a resource server may
+/// mistake a client's own token for a user's.
 const DEFAULT_GRANTS: [AllowedGrant; 2] =
     [AllowedGrant::AuthorizationCode, AllowedGrant::RefreshToken];
 
@@ -68,7 +69,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, is_public: bool) -> Vec<All
         let message = "has no effect, because supportedGrantTypes lacks refresh_token";
         fields.warn_at(REFRESH_KEY, message);
     }
-    // Without a proof it would be a grant for everybody.
+    // A public client does not authenticate, so anyone could use `client_credentials` in its name.
     grants.retain(|grant| match grant {
         AllowedGrant::RefreshToken => allows_refresh,
         AllowedGrant::ClientCredentials => !is_public,
@@ -78,14 +79,14 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, is_public: bool) -> Vec<All
     grants
 }
 
-/// Names in lower case. Older definitions have them in capitals.
+/// Reads a list of names in lowercase. Older definitions use uppercase.
 fn read_lowercase_list(fields: &mut FieldReader<'_, '_>, key: &str) -> Vec<String> {
     let names = fields.text_list(key).unwrap_or_default();
     let names = names.iter().map(|name| name.trim().to_ascii_lowercase());
     names.filter(|name| !name.is_empty()).collect()
 }
 
-/// Tells which ways do not exist here: an error if no other is left.
+/// Warns of unsupported types, or reports an error if no supported type remains.
 fn report_unsupported(
     fields: &mut FieldReader<'_, '_>,
     key: &str,

@@ -1,8 +1,8 @@
-//! Reads what a definition says about an application that uses OpenID Connect or OAuth 2, with the fields of Apereo CAS's
-//! `OidcRegisteredService` and `OAuthRegisteredService`.
+//! Parses the settings of an OIDC or OAuth 2 client: Apereo CAS's `OidcRegisteredService` and
+//! `OAuthRegisteredService`.
 //!
-//! As for [service providers](super::saml), a field without effect here is an error when ignoring it would trust, release or
-//! admit more than its author meant, and a warning when the application could notice a difference.
+//! As for [SPs](super::saml), an unsupported field is an error if ignoring it would weaken security
+//! or release more data. It is a warning if the client could notice the difference.
 
 mod claims;
 mod client;
@@ -23,10 +23,11 @@ use crate::pattern::Pattern;
 pub(super) use claims::read_scope_policy;
 pub(super) use subject::PAIRWISE_CLASS;
 
-/// What the pattern of a definition contains that serves only a detour of Apereo CAS itself.
+/// Identifies the definition that Apereo CAS needs for its internal OAuth callback.
 pub(super) const APEREO_CALLBACK_PATH: &str = "callbackAuthorize";
 
-/// Reads all fields of a client. `pattern` is the `serviceId`, unless addresses are compared in another way.
+/// Reads all client settings. `pattern` is the compiled `serviceId`, unless the matching strategy
+/// is not a regular expression.
 pub(super) fn read(
     fields: &mut FieldReader<'_, '_>,
     protocol: ServiceProtocol,

@@ -1,4 +1,4 @@
-//! Reads the addresses to which answers may go. They stand in `serviceId`, which is a pattern.
+//! Derives a client's redirect URIs from its `serviceId` pattern.
 
 use castor_oidc::redirect_uri::{is_app_scheme, validate};
 
@@ -7,14 +7,14 @@ use crate::base_url::parse_literal;
 use crate::oidc::RedirectUris;
 use crate::pattern::Pattern;
 
-/// A pattern that only lists addresses is read as this list, because addresses are then compared character by character.
+/// Reads a pattern of literal alternatives as a list of URIs, so that they can be compared exactly.
 pub(super) fn read(service_id: &str, pattern: Option<&Pattern>) -> RedirectUris {
     let parts = split_alternatives(service_id);
     let exact = parts
         .iter()
         .map(|part| parse_literal(part).or_else(|| parse_literal_with_query(part)));
     let exact: Option<Vec<String>> = exact.collect();
-    // Another strategy than the usual one would cover more than the list.
+    // Any matching strategy but the default would match more than the list.
     let is_bounded = pattern.is_some_and(Pattern::is_bounded);
     exact.filter(|_| is_bounded).map_or_else(
         || {
@@ -29,7 +29,7 @@ pub(super) fn read(service_id: &str, pattern: Option<&Pattern>) -> RedirectUris 
     )
 }
 
-/// An address with a query. In a pattern, a question mark would make the letter before it optional, which nobody means there.
+/// Parses a literal URI with an unescaped `?`. The author means a query, not an optional character.
 fn parse_literal_with_query(part: &str) -> Option<String> {
     let (path, query) = part.split_once('?')?;
     let (name, _) = query.split_once('=')?;
@@ -77,7 +77,7 @@ pub(super) fn check_redirect_uris(
     }
 }
 
-/// The parts of a pattern between `|`, without the anchors and the group around them.
+/// Splits a pattern at `|`, after removing anchors and an enclosing group.
 fn split_alternatives(pattern: &str) -> Vec<&str> {
     let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
     let pattern = pattern.strip_suffix('$').unwrap_or(pattern);
@@ -114,8 +114,8 @@ fn split_alternatives(pattern: &str) -> Vec<&str> {
     }
 }
 
-/// The domain that a pattern writes out in its host, such as `example.org` in `https://.*\.example\.org/.*`; or the scheme
-/// of the application's own with its colon.
+/// Returns the literal domain in a pattern's host, such as `example.org` in
+/// `https://.*\.example\.org/.*`. For a private-use scheme, returns the scheme and its colon.
 fn literal_domain(pattern: &str) -> Option<String> {
     let pattern = pattern.replace("\\/", "/");
     let scheme = pattern.split(':').next().and_then(parse_literal);
@@ -123,7 +123,7 @@ fn literal_domain(pattern: &str) -> Option<String> {
         return Some(format!("{scheme}:"));
     }
     let (_, rest) = pattern.split_once("://")?;
-    // The author may have written out a host to exclude it.
+    // With a negative lookaround, a literal host may be there to be excluded.
     if rest.contains("(?!") || rest.contains("(?<!") {
         return None;
     }
@@ -140,7 +140,7 @@ fn literal_domain(pattern: &str) -> Option<String> {
                 literal_run.push(c)
             }
             other => {
-                // What begins in the middle of a label is no domain, but everything below it would be.
+                // A run without a dot is only part of a label, unless it starts the host.
                 let domain = literal_run.trim_matches('.');
                 if !domain.is_empty() && (domain.contains('.') || is_first) {
                     found = Some(domain.to_ascii_lowercase());

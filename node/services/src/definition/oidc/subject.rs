@@ -1,4 +1,4 @@
-//! Reads by which name an application knows people.
+//! Parses how the `sub` claim is produced for a client.
 
 use zeroize::Zeroizing;
 
@@ -6,7 +6,7 @@ use super::super::reader::{FieldReader, UnknownKeys};
 use crate::oidc::SubjectType;
 use crate::release::{PersistentIdGenerator, PseudonymEncoding};
 
-/// The kind of `usernameAttributeProvider` that makes pseudonyms for a sector.
+/// The class of `usernameAttributeProvider` that generates pairwise identifiers.
 pub(in super::super) const PAIRWISE_CLASS: &str =
     "PairwiseOidcRegisteredServiceUsernameAttributeProvider";
 
@@ -24,7 +24,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> Subjec
     }
     let sector_uri = fields.text("sectorIdentifierUri");
     let sector = sector_host(sector_uri.as_deref().unwrap_or(service_id)).to_owned();
-    // A misspelt key is read once, and the user name needs it.
+    // A misspelled key can be read only once, so leave it for the user name parser.
     let provider = fields
         .is_set(PROVIDER_KEY)
         .then(|| fields.object(PROVIDER_KEY));
@@ -51,7 +51,7 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> Subjec
     }
 }
 
-/// `None` for a provider of another kind, which is read elsewhere.
+/// Returns `None` for any other provider class, which is parsed elsewhere.
 fn read_generator(mut provider: FieldReader<'_, '_>) -> Option<PersistentIdGenerator> {
     if provider.short_class() != PAIRWISE_CLASS {
         provider.ignore_rest();
@@ -90,8 +90,8 @@ fn read_generator(mut provider: FieldReader<'_, '_>) -> Option<PersistentIdGener
     Some(id)
 }
 
-/// The host as Java reads it from a pattern, with its backslashes, or from a URL. Another reading would make strangers of
-/// all people.
+/// Extracts the host from a URL or pattern exactly as Apereo CAS does, backslashes included. Any
+/// difference would change every user's identifier.
 fn sector_host(text: &str) -> &str {
     let rest = match text.find([':', '/', '?', '#']) {
         Some(index) if index > 0 && text[index..].starts_with(':') => &text[index + 1..],
@@ -119,7 +119,7 @@ fn sector_host(text: &str) -> &str {
 mod tests {
     use super::sector_host;
 
-    /// As the library of Apereo CAS 6.6 reads them.
+    /// The expected values are those of the library in Apereo CAS 6.6.
     #[test]
     fn sector_host_matches_java() {
         for (text, host) in [

@@ -1,4 +1,4 @@
-//! Reads how long codes and tokens live.
+//! Parses the lifetimes of codes and tokens.
 
 use super::super::lifetimes::parse_seconds;
 use super::super::reader::{FieldReader, UnknownKeys};
@@ -14,8 +14,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> TokenLifetimes {
     }
 }
 
-/// The shortest time that a policy has. Nobody counts the uses of a token, so the longest pause between two uses limits its
-/// whole life.
+/// Returns the shortest duration in a policy. Castor does not track the use of a token, so an idle
+/// timeout limits its whole lifetime.
 fn read_policy(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<u32> {
     let mut policy = fields.object(key)?;
     let mut shortest = None;

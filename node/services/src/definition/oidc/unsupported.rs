@@ -1,9 +1,9 @@
-//! Fields that Castor does not follow: refused where that would make a difference to security, told where the application could
-//! notice.
+//! Checks the client settings that Castor does not support. They are errors if they affect
+//! security, and warnings if the client could notice.
 
 use super::super::reader::FieldReader;
 
-/// Refused whatever they say, each with the reason and what to do.
+/// Keys that are rejected unless set to `none`, each with a remedy.
 const REJECTED_KEYS: [(&str, &str); 7] = [
     (
         "userInfoEncryptedResponseAlg",
@@ -25,7 +25,7 @@ const REJECTED_KEYS: [(&str, &str); 7] = [
 const MTLS_REMEDY: &str = "client authentication with certificates (mTLS) is not available; use a \
     clientSecret or private_key_jwt";
 
-/// Switches that say what the application gets; the usual value, and what to tell about the other one.
+/// Flags without effect, each with its default and the warning for the other value.
 const IGNORED_FLAGS: [(&str, bool, &str); 2] = [
     (
         "signIdToken",
@@ -39,7 +39,7 @@ const IGNORED_FLAGS: [(&str, bool, &str); 2] = [
     ),
 ];
 
-/// Fields that make no difference whatever they say, or only together with those above.
+/// Keys that never matter, or only in combination with those above.
 const IGNORED_KEYS: [&str; 21] = [
     "applicationType",
     "backchannelAuthenticationRequestSigningAlg",

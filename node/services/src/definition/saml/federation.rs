@@ -1,4 +1,5 @@
-//! Reads the release policies that look at the metadata or the request of a service provider: Castor's own, and Apereo's.
+//! Parses the release policies that depend on an SP's metadata or request: Castor's federation
+//! policy and those of Apereo CAS.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ pub const FEDERATION_POLICY: &str = "FederationAttributeReleasePolicy";
 const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 const INCOMMON_RS_CATEGORY: &str = "http://id.incommon.org/category/research-and-scholarship";
 
-/// The sets of Apereo's policies. Those for access lack the identifiers that their categories demand.
+/// The attribute bundles of Apereo's policies. Its bundles for the access categories lack the
+/// identifiers that these categories require.
 const RESEARCH_BUNDLE: &[&str] = &[
     "eduPersonPrincipalName",
     "eduPersonTargetedID",
@@ -43,10 +45,10 @@ const PERSONALIZED_BUNDLE: &[&str] = &[
     "schacHomeOrganization",
     "eduPersonAssurance",
 ];
-/// Further names that Apereo's policies for Research and Scholarship know.
+/// Alternative attribute names in Apereo's Research and Scholarship policies.
 const ALIASES: [(&str, &str); 2] = [("mail", "email"), ("sn", "surname")];
 
-/// What a policy selects, and for whom; `None` if it is of another class.
+/// Reads which attributes a policy selects, and for which SPs. Returns `None` for other classes.
 pub(in super::super) fn read_policy(
     policy: &mut FieldReader<'_, '_>,
     class: &str,
@@ -133,7 +135,7 @@ fn read_castor_policy(policy: &mut FieldReader<'_, '_>) -> FederationPolicy {
         identifier_for_all: policy.flag("identifierForAll", false),
         targeted_id: policy.flag("targetedId", false),
     };
-    // A misspelt name would withhold nothing.
+    // A misspelled name would withhold nothing.
     for name in &federation.withheld {
         let mut listed = federation.always.iter().chain(&federation.requestable);
         if attribute_urn(short_name(name)).is_none()
@@ -153,7 +155,7 @@ fn read_category_policy(
     category: &str,
     bundle: &[&str],
 ) -> (AttributeSelection, Option<SpCondition>) {
-    // Apereo CAS writes these, and does not read them.
+    // Apereo CAS exports these keys, but ignores them.
     policy.ignore(&[
         "allowedAttributes",
         "entityAttribute",
@@ -191,7 +193,7 @@ fn read_category_policy(
 
 fn read_entity_attribute(policy: &mut FieldReader<'_, '_>) -> SpCondition {
     const VALUES: &str = "entityAttributeValues";
-    // The name is a URI, so its format tells nothing more.
+    // The name is a URI, so its format is irrelevant.
     policy.ignore(&["entityAttributeFormat"]);
     let values = policy.text_list(VALUES).unwrap_or_default();
     if values.is_empty() {
@@ -206,7 +208,7 @@ fn read_entity_attribute(policy: &mut FieldReader<'_, '_>) -> SpCondition {
     }
 }
 
-/// A pattern that may match any part. Without one the definition is refused.
+/// Reads a required pattern that may match any substring.
 fn read_partial_pattern(policy: &mut FieldReader<'_, '_>, key: &str) -> Option<Pattern> {
     let source = policy.required_text(key, MAX_PATTERN_BYTES)?;
     compile(policy, key, &source, MatchMode::Partial)
@@ -222,7 +224,8 @@ fn compile(
     pattern.map_err(|error| policy.error_at(key, &error.0)).ok()
 }
 
-/// Warns of policies that can never release anything, and keeps the user name from the services of a federation.
+/// Warns of policies that can never release anything, and keeps user names from being sent to a
+/// federation's SPs.
 pub(in super::super) fn check_release(
     fields: &mut FieldReader<'_, '_>,
     service: &mut RegisteredService,

@@ -1,4 +1,4 @@
-//! Reads where a provider's metadata comes from, and which metadata is trusted.
+//! Parses the location of an SP's metadata and the conditions for trusting it.
 
 use std::path::PathBuf;
 
@@ -11,9 +11,8 @@ use crate::saml::{
 };
 use crate::uploaded;
 
-/// Longest list of places, in bytes.
 const MAX_LOCATIONS_BYTES: usize = 4096;
-/// How long metadata is used before it is read again, unless the definition says something else.
+/// How often metadata is reloaded, unless the definition sets another interval.
 const DEFAULT_REFRESH_SECS: u32 = 3600;
 
 pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SpMetadataSettings {
@@ -47,7 +46,8 @@ fn read_sources(fields: &mut FieldReader<'_, '_>) -> Vec<MetadataSource> {
     sources
 }
 
-/// The metadata that stands in the definition. Nobody could tell which counts if there were a place, too.
+/// Reads metadata that is embedded in the definition. An additional `metadataLocation` would be
+/// ambiguous, and is an error.
 fn read_inline(fields: &mut FieldReader<'_, '_>, text: &str) -> Option<MetadataSource> {
     const LOCATION: &str = "metadataLocation";
     if fields.is_set(LOCATION) {
@@ -67,7 +67,7 @@ fn read_inline(fields: &mut FieldReader<'_, '_>, text: &str) -> Option<MetadataS
     }
 }
 
-/// One place; an error says why Castor does not read it, and what to do.
+/// Parses one metadata location. The error includes a remedy.
 fn parse_location(location: &str, is_signed: bool) -> Result<MetadataSource, String> {
     if is_script(location) {
         return Err("is a script, and scripts are not run; name the metadata itself".to_owned());

@@ -1,8 +1,8 @@
-//! Reads what a definition says about a SAML 2 service provider, with the fields of Apereo CAS's `SamlRegisteredService`.
+//! Parses the settings of a SAML 2 SP: Apereo CAS's `SamlRegisteredService`.
 //!
-//! A field without effect here is an error when ignoring it would trust, release or admit more than its author meant, and a
-//! warning when the provider could notice a difference. Values that ask for what Castor does anyway are read without a word,
-//! because exported definitions have every field.
+//! An unsupported field is an error if ignoring it would weaken security or release more data. It
+//! is a warning if the SP could notice the difference. Values that match Castor's behavior are
+//! accepted silently, because exported definitions contain every field.
 
 mod federation;
 mod metadata;
@@ -24,7 +24,7 @@ pub use federation::FEDERATION_POLICY;
 pub(super) use federation::{check_release, read_policy as read_federation_policy};
 pub(super) use release::{read_entity_ids, read_targeted_id};
 
-/// By how many seconds the clock of a provider may be wrong, unless the definition says something else.
+/// The clock skew allowed for an SP, unless its definition sets another.
 const DEFAULT_SKEW_SECS: u32 = 60;
 
 /// Reads all fields of a service provider.
@@ -51,7 +51,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>) -> SpSettings {
     settings
 }
 
-/// Warns of an entity id whose author forgot that `serviceId` is a pattern: `?` and `+` then do not stand for themselves.
+/// Warns if `serviceId` is a literal entity id that does not match itself, because `?` or `+` is
+/// not escaped.
 pub(super) fn warn_of_unescaped_entity_id(fields: &mut FieldReader<'_, '_>, pattern: &Pattern) {
     let text = pattern.as_str();
     let is_pattern = text.contains(['\\', '^', '$', '*', '(', '[', '|', '{'])
@@ -84,9 +85,8 @@ fn read_logout(fields: &mut FieldReader<'_, '_>) -> SpLogoutSettings {
 }
 
 const CONTEXT_CLASS_KEY: &str = "requiredAuthenticationContextClass";
-/// What the classes of the standard begin with.
 const STANDARD_CLASS_PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:";
-/// The one that says nothing about the way of signing in.
+/// A standard class that does not imply any login method.
 const PREVIOUS_SESSION: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:PreviousSession";
 
 fn read_context_class(fields: &mut FieldReader<'_, '_>) -> Option<String> {
@@ -102,7 +102,7 @@ fn read_context_class(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     Some(class)
 }
 
-/// Whether the provider is told of a password, for which a passkey cannot stand.
+/// Returns whether the asserted context class implies a password, which rules out passkeys.
 pub(super) fn requires_password(settings: &SpSettings) -> bool {
     let context = settings
         .context_class
@@ -111,7 +111,7 @@ pub(super) fn requires_password(settings: &SpSettings) -> bool {
     context.is_some_and(AuthnContext::requires_password)
 }
 
-/// Demands the second factor that the provider is told of.
+/// Extends the MFA policy to require the second factor that the asserted context class implies.
 pub(super) fn require_asserted_factors(
     fields: &mut FieldReader<'_, '_>,
     settings: &SpSettings,

@@ -1,9 +1,9 @@
-//! Reads how the person and the attributes are named for a provider.
+//! Parses an SP's `NameID` settings and attribute formats.
 
 use super::super::reader::FieldReader;
 use crate::saml::{AttributeFormats, AttributeValueType, NameIdQualifier, NameIdSettings};
 
-/// The formats of the standard. Of several that begin with a short name, the first counts, as in Apereo CAS.
+/// The standard formats. As in Apereo CAS, an abbreviation selects the first that it matches.
 const FORMATS: [&str; 8] = [
     "urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress",
     "urn:oasis:names:tc:SAML:2.0:nameid-format:transient",
@@ -44,8 +44,8 @@ pub(super) fn read_name_id(fields: &mut FieldReader<'_, '_>) -> NameIdSettings {
     }
 }
 
-/// `requiredNameIdFormat`: a full name, or its last part or the beginning of that. Many definitions have the last part behind a
-/// wrong beginning.
+/// Reads `requiredNameIdFormat`: a URI, its last component, or a prefix of that. Many definitions
+/// have the right last component in a wrong URI.
 fn read_format(fields: &mut FieldReader<'_, '_>) -> Option<String> {
     const KEY: &str = "requiredNameIdFormat";
     let text = fields.text(KEY)?.trim().to_owned();
@@ -107,7 +107,7 @@ pub(super) fn read_attribute_formats(fields: &mut FieldReader<'_, '_>) -> Attrib
         let is_type = |name: &str| name.eq_ignore_ascii_case(text.trim());
         match VALUE_TYPES.iter().find(|(name, _)| is_type(name)) {
             Some((_, value_type)) => value_types.push((attribute, *value_type)),
-            // Providers take a value without a type for a text.
+            // SPs treat an untyped value as a string.
             None if is_type("XSString") => {}
             None => {
                 let [name, pseudonym] = VALUE_TYPES.map(|(name, _)| name);
@@ -126,7 +126,7 @@ pub(super) fn read_attribute_formats(fields: &mut FieldReader<'_, '_>) -> Attrib
     }
 }
 
-/// A map from attributes to one text each.
+/// Reads a map with exactly one value per attribute.
 fn read_pairs(fields: &mut FieldReader<'_, '_>, key: &str) -> Vec<(String, String)> {
     let mut pairs = Vec::new();
     for (attribute, mut texts) in fields.text_map(key).unwrap_or_default() {

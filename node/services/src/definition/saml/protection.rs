@@ -1,4 +1,4 @@
-//! Reads what is signed and encrypted for a provider.
+//! Parses an SP's signing and encryption settings.
 
 use castor_saml::encryption::AssertionCipher;
 use castor_saml::signature::Sha1Policy;
@@ -27,7 +27,7 @@ pub(super) fn read_signing(fields: &mut FieldReader<'_, '_>) -> SpSigningSetting
     settings
 }
 
-/// `TRUE`, `FALSE`, `UNDEFINED`, or a boolean as older definitions have it.
+/// Reads `TRUE`, `FALSE` or `UNDEFINED`. Older definitions use a boolean.
 fn read_signing_mode(fields: &mut FieldReader<'_, '_>, key: &str) -> SigningMode {
     let text = fields.scalar(key).unwrap_or_default();
     match text.trim().to_ascii_uppercase().as_str() {
@@ -58,7 +58,7 @@ fn read_algorithm(fields: &mut FieldReader<'_, '_>) -> Option<SigningAlgorithm> 
     if uris.is_empty() {
         return key_algorithm;
     }
-    // Without a kind of key, Apereo CAS takes the RSA key.
+    // Apereo CAS defaults to the RSA key.
     let candidates = match key_algorithm {
         Some(algorithm) => vec![algorithm],
         None => vec![SigningAlgorithm::RsaSha256, SigningAlgorithm::EcdsaSha256],
@@ -78,7 +78,7 @@ fn read_algorithm(fields: &mut FieldReader<'_, '_>) -> Option<SigningAlgorithm> 
     found.or(key_algorithm)
 }
 
-/// SHA-1 in the list of accepted algorithms lets the provider sign its requests with it.
+/// An SP may sign requests with SHA-1 only if the allowed algorithms list it.
 fn read_sha1_policy(fields: &mut FieldReader<'_, '_>) -> Sha1Policy {
     const KEY: &str = "signingSignatureWhiteListedAlgorithms";
     let uris = fields.text_list(KEY).unwrap_or_default();

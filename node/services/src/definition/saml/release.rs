@@ -1,4 +1,4 @@
-//! Reads the release policies that only service providers have.
+//! Parses the release policies that are specific to SAML.
 
 use zeroize::Zeroizing;
 
@@ -7,7 +7,7 @@ use crate::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 use crate::release::{AttributeSelection, PersistentIdGenerator, PseudonymEncoding};
 use crate::saml::EntityFilter;
 
-/// `EduPersonTargetedIdAttributeReleasePolicy`
+/// Reads an `EduPersonTargetedIdAttributeReleasePolicy`.
 pub(in super::super) fn read_targeted_id(policy: &mut FieldReader<'_, '_>) -> AttributeSelection {
     let salt = policy.salt();
     if salt.contains("${") || salt.contains("#{") {
@@ -30,7 +30,7 @@ pub(in super::super) fn read_targeted_id(policy: &mut FieldReader<'_, '_>) -> At
     AttributeSelection::Pseudonym(name.to_owned(), id)
 }
 
-/// The providers for which `PatternMatchingEntityIdAttributeReleasePolicy` releases anything.
+/// Reads the SPs to which a `PatternMatchingEntityIdAttributeReleasePolicy` applies.
 pub(in super::super) fn read_entity_ids(policy: &mut FieldReader<'_, '_>) -> Option<EntityFilter> {
     let extent = if policy.flag("fullMatch", true) {
         MatchMode::Full

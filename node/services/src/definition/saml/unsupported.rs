@@ -1,4 +1,5 @@
-//! Fields that Castor does not follow: refused where that would make a difference to security, told where the provider could notice.
+//! Checks the SP settings that Castor does not support. They are errors if they affect security,
+//! and warnings if the SP could notice.
 
 use super::super::reader::FieldReader;
 use super::protection::RSA_SHA1;
@@ -8,7 +9,7 @@ const EXCLUSIVE_C14N: &str = "http://www.w3.org/2001/10/xml-exc-c14n#";
 const OAEP: &str = "http://www.w3.org/2001/04/xmlenc#rsa-oaep-mgf1p";
 const ALGORITHMS_WARNING: &str = "has no effect: Castor uses RSA or ECDSA with SHA-256, AES-GCM and RSA-OAEP, and nothing weaker";
 
-/// Switches that are refused when they are on, each with the reason and what to do.
+/// Flags that must not be enabled, each with a reason and a remedy.
 const REJECTED_FLAGS: [(&str, &str); 4] = [
     (
         "skipValidatingAuthnRequest",
@@ -31,7 +32,8 @@ const REJECTED_FLAGS: [(&str, &str); 4] = [
     ),
 ];
 
-/// Fields without effect: a value that asks for what Castor does anyway, and what to tell about any other.
+/// Keys without effect, each with the value that matches Castor's behavior and the warning for any
+/// other.
 const FIXED_SETTINGS: [(&str, &str, &str); 16] = [
     (
         "metadataCriteriaRoles",
@@ -103,7 +105,7 @@ const FIXED_SETTINGS: [(&str, &str, &str); 16] = [
     ),
 ];
 
-/// Fields that make no difference whatever they say.
+/// Keys whose value never matters.
 const IGNORED_KEYS: [&str; 6] = [
     "encryptableAttributes",
     "metadataCriteriaRemoveEmptyEntitiesDescriptors",

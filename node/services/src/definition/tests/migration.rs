@@ -1,4 +1,4 @@
-//! Tests with definitions of institutions that move from Apereo CAS.
+//! Tests with definitions migrated from Apereo CAS.
 
 use super::*;
 use crate::testing::{request_at, test_user};
@@ -128,7 +128,7 @@ fn access_is_limited_to_listed_handlers() {
     }
 }
 
-/// Apereo CAS 6.6 lets rules see how somebody signed in.
+/// Apereo CAS 6.6 exposes the credential type to access rules.
 #[test]
 fn rules_can_test_credential_type() {
     let headers = http::HeaderMap::new();

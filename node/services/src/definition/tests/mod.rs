@@ -1,4 +1,4 @@
-//! Definitions as operators write them.
+//! Tests of the definition parser.
 
 mod migration;
 mod oidc;

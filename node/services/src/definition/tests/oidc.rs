@@ -1,4 +1,4 @@
-//! Definitions of clients of OpenID Connect and OAuth 2, as Apereo CAS's users have them.
+//! Tests with OIDC and OAuth 2 client definitions from Apereo CAS.
 
 use castor_oidc::claims::{ClaimMapping, UserinfoFormat};
 use castor_signing::KeyKind;
@@ -14,7 +14,7 @@ const OIDC: &str = "org.apereo.cas.services.OidcRegisteredService";
 const OAUTH: &str = "org.apereo.cas.support.oauth.services.OAuthRegisteredService";
 const URI: &str = "https://app.edu/cb";
 
-/// A definition for these addresses, with more fields.
+/// Parses a client definition with the given redirect URIs and extra fields.
 fn read_client(
     class: &str,
     uris: &str,
@@ -75,7 +75,7 @@ fn full_export_loads_without_warnings() {
         (UserinfoFormat::Both, KeyKind::Rsa)
     );
     assert!(!settings.requires_consent && !settings.grants.contains(&AllowedGrant::RefreshToken));
-    // Scopes bring their claims, whatever the release policy says.
+    // A scope releases its claims regardless of the release policy.
     let claims = value!({ "email": "M.Lee@example.edu", "email_verified": false });
     assert_eq!(
         subject_and_claims(&service, &["openid", "email", "phone"]),
@@ -170,7 +170,7 @@ fn redirect_host_must_be_literal_in_pattern() {
     let uri_for = |host: &str| format!("https://{host}/x/cb");
     for (pattern, accepted, rejected) in [
         (r"^https://app\.edu/.*", "app.edu", "appxedu"),
-        // Such patterns cover hosts that anybody can register.
+        // These patterns also match domains that an attacker could register.
         (r"^https://app\.edu.*", "app.edu", "app.edu.evil.org"),
         (
             r"https://.*\.app\.edu/.*",
@@ -232,7 +232,7 @@ fn literal_alternatives_become_exact_uris() {
     let with_query = client("https://a.edu/cb?client_name=X", "");
     assert!(with_query.allows_redirect_uri("https://a.edu/cb?client_name=X"));
     assert!(!with_query.allows_redirect_uri("https://a.edu/cclient_name=X"));
-    // Here it is no pattern for the whole address.
+    // With partial matching, a literal is not an exact URI.
     let partial =
         r#""matchingStrategy": {"@class": "PPartialRegexRegisteredServiceMatchingStrategy"}"#;
     assert!(client("https://a.edu/", partial).allows_redirect_uri(a));

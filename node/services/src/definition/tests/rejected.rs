@@ -1,4 +1,4 @@
-//! Tests that definitions are refused when ignoring a key would silently change their effect.
+//! Tests that a definition is rejected if ignoring a key would silently change its effect.
 
 use crate::testing::parse_with;
 
@@ -6,7 +6,8 @@ const ACCESS: &str = "\"accessStrategy\": {\"@class\": \"P";
 const RELEASE: &str = "\"attributeReleasePolicy\": {\"@class\": \"P";
 const USERNAME: &str = "\"usernameAttributeProvider\": {\"@class\": \"P";
 
-/// The beginning of the definition's last key, the rest of it, and the key that the error names.
+/// Each case has an extra JSON member, split into a prefix and the rest, and the key that the error
+/// must name.
 const CASES: &[(&str, &str, &str)] = &[
     (
         "",

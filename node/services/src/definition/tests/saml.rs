@@ -1,4 +1,4 @@
-//! Definitions of SAML 2 service providers, as Apereo CAS's users have them.
+//! Tests with SAML 2 SP definitions from Apereo CAS.
 
 use castor_saml::encryption::AssertionCipher;
 use castor_user::UserName;
@@ -13,7 +13,7 @@ use crate::testing::{request_at, test_user};
 
 const CLASS: &str = "org.apereo.cas.support.saml.services.SamlRegisteredService";
 
-/// A definition with more fields, and metadata at a URL unless they say where.
+/// Parses an SP definition with extra fields. Adds a `metadataLocation` unless they have one.
 fn read_saml(extra: &str) -> (Option<RegisteredService>, DefinitionReport) {
     let location = r#""metadataLocation": "https://sp.edu/metadata""#;
     let location = if extra.contains("\"metadataLocation\"") {
@@ -36,7 +36,6 @@ fn sp_settings(extra: &str) -> SpSettings {
     service.saml.unwrap().as_ref().clone()
 }
 
-/// Both findings of one kind, by key.
 fn keys(diagnostics: &[DefinitionDiagnostic]) -> Vec<&str> {
     diagnostics
         .iter()
@@ -58,7 +57,7 @@ fn loads_shibboleth_sp_with_mapped_attributes() {
     let mail = "urn:oid:0.9.2342.19200300.100.1.3".to_owned();
     let expected = vec![
         (mail, vec!["M.Lee@example.edu".to_owned()]),
-        // A name that only the CAS protocol needs for itself.
+        // This name is reserved only in the CAS protocol.
         (
             "user".to_owned(),
             vec!["staff".to_owned(), "R&D".to_owned()],
