@@ -1,4 +1,5 @@
-//! What a user is told before a service learns it: the attributes of the response, and the name if it lasts.
+//! Builds the notice that shows a user what an SP will receive: the attributes, and the `NameID`
+//! unless it is transient.
 
 use castor_saml::message::{SamlAttribute, SamlAttributeValue};
 
@@ -11,7 +12,7 @@ use castor_sso::sign_in::request::RequestContext;
 use castor_user::UserKey;
 
 impl SamlResponder {
-    /// What the response will say about this user; `None` if that is nothing, or nobody is told.
+    /// Returns `None` if the notice is disabled or would be empty.
     pub(crate) fn attribute_notice(
         &self,
         context: &RequestContext<'_>,
@@ -23,7 +24,8 @@ impl SamlResponder {
         if request.passive || !policy.has_notice(config.saml.attribute_notice) {
             return None;
         }
-        // An older node would take any session for a request that has had its password.
+        // After a forced login, a node of an older release would accept any session for the
+        // request.
         if !context.sso.replica.all_support_format(NOTICE_FEATURE) {
             return None;
         }
@@ -32,7 +34,7 @@ impl SamlResponder {
         let names = &released.names;
         let format = &request.name_id_format;
         let name = sp.stable_id(names, format);
-        // A name that each session has anew says nothing, also where an attribute repeats it.
+        // A transient identifier reveals nothing, so omit it, even where an attribute repeats it.
         let subject =
             sp.qualified_name_id(&issuer, name.unwrap_or_default().to_owned(), format.clone());
         let attributes =
@@ -51,7 +53,8 @@ impl SamlResponder {
     }
 }
 
-/// What a `NameID` is to the user, as the page knows it. A persistent one need not be a pseudonym.
+/// Returns the label under which the page shows a `NameID`. A persistent one is not necessarily a
+/// pseudonym.
 fn name_id_label(name: &str, format: &str, user: UserView<'_>) -> &'static str {
     if UserKey::new(name) == user.name().key() {
         "sub"
@@ -62,7 +65,7 @@ fn name_id_label(name: &str, format: &str, user: UserView<'_>) -> &'static str {
     }
 }
 
-/// An attribute under its usual name, so that nobody is told again when it gets the official one.
+/// Uses the friendly name, so that switching to URN names does not trigger the notice again.
 fn to_notice_entry(attribute: SamlAttribute) -> Option<(String, Vec<String>)> {
     let values = attribute.values.into_iter().map(|value| match value {
         SamlAttributeValue::Text(text) => text,

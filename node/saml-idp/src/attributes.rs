@@ -1,4 +1,4 @@
-//! The attributes of a user as SAML writes them.
+//! Encodes a user's attributes for a SAML assertion.
 
 use castor_config::Config;
 use castor_saml::message::{NameId, SamlAttribute, SamlAttributeValue};
@@ -12,11 +12,12 @@ use castor_user::attributes::Attributes;
 
 const URI_NAME_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
-/// The name that an attribute gets in place of its usual one.
+/// Maps an attribute's friendly name to the standard name to send instead.
 pub(crate) type AttributeNameMapper = fn(&str) -> Option<&'static str>;
 
 impl SamlSp {
-    /// Which attributes get their official name: all for a federation, and otherwise as `saml.oid_names` says.
+    /// A federation's SP gets standard names for all attributes. For other SPs, `saml.oid_names`
+    /// decides.
     pub(crate) fn attribute_name_mapper(&self, config: &Config) -> AttributeNameMapper {
         match self.service.release.federations().next() {
             Some(_) => attribute_names::attribute_urn,
@@ -25,8 +26,8 @@ impl SamlSp {
         }
     }
 
-    /// Writes attributes under the names that this service expects. A persistent name that another identity provider has
-    /// given out also stands in attributes that are such names.
+    /// Encodes attributes under the names that this SP expects. A persistent id that was imported
+    /// from another IdP also replaces the value of attributes that hold a persistent id.
     pub(crate) fn encode_attributes(
         &self,
         issuer: &SamlIssuer,
@@ -69,7 +70,8 @@ impl SamlSp {
                 name,
             }
         };
-        // In a chain, one policy may release an attribute under its usual name and another one under its official name.
+        // Merge duplicates. In a chain, one policy may release an attribute under its friendly name
+        // and another under its standard name.
         let mut merged: Vec<SamlAttribute> = Vec::new();
         for attribute in released.into_iter().map(encode) {
             match merged
@@ -89,7 +91,8 @@ impl SamlSp {
         merged
     }
 
-    /// The value of an attribute that is a name itself. Services put its three parts together, so it always has them.
+    /// Builds a `NameID` attribute value. Both qualifiers are always set, because SPs concatenate
+    /// them with the value.
     fn persistent_name_id(&self, issuer: &SamlIssuer, value: String) -> NameId {
         let (settings, idp_id) = (&self.settings.name_id, self.idp_entity_id(issuer));
         NameId {

@@ -1,7 +1,8 @@
-//! Checks a request for a login: who wrote it, for whom and when, where the response goes, and what is asked for.
+//! Validates an authentication request: its issuer, signature, destination and age, its ACS, and
+//! its options.
 //!
-//! The order of the checks matters. Until the metadata of the sender names the address of the response, nothing is sent to
-//! a service.
+//! The order of the checks matters. Nothing is sent to an SP until the ACS has been found in the
+//! issuer's metadata.
 
 use axum::response::Response;
 use castor_saml::message::{
@@ -26,40 +27,40 @@ use castor_sso::sign_in::target::LoginRefusal;
 use castor_util::formatting::pluralize;
 use castor_web::pages::ErrorPageKind;
 
-/// How old a request may be, besides a wrong clock.
+/// The allowed clock skew is added to this.
 const MAX_REQUEST_AGE: SignedDuration = SignedDuration::from_mins(5);
-/// Most proxies that a request may have passed, as far as policies look.
+/// How many `RequesterID` values release policies consider.
 const MAX_REQUESTERS: usize = 16;
 
-/// A request as it came, by whatever binding.
+/// A decoded request from any binding.
 pub(crate) struct ReceivedRequest<'a> {
     pub(crate) message: &'a Element,
-    /// The signature beside it.
+    /// The detached signature, if the binding has one.
     pub(crate) signature: Option<&'a DetachedSignature>,
     pub(crate) relay_state: Option<&'a str>,
-    /// A program brings it, and takes the response back.
+    /// Whether an ECP client sent the request.
     pub(crate) is_ecp: bool,
 }
 
-/// A request that its service wrote.
+/// A request from a known SP, with a validated ACS.
 pub(crate) struct CheckedRequest {
     pub(crate) responder: SamlResponder,
-    /// What the service is told if it cannot be served.
+    /// The status to respond with if the request cannot be fulfilled.
     pub(crate) error_status: Option<SamlStatus>,
 }
 
-/// A request that may be of its service.
+/// A request whose issuer, signature and header have been checked.
 struct VerifiedRequest {
     request: AuthnRequest,
-    /// What is wrong with its version.
+    /// Set if the version is not 2.0.
     version_error: Option<SamlStatusDetail>,
     sp: SamlSp,
-    /// Whether its signature proves it.
+    /// Whether the request has a valid signature.
     is_signed: bool,
 }
 
 impl SamlIdp {
-    /// Checks a request, from its signature to its wishes.
+    /// Runs all checks on a request.
     pub(crate) fn check_request(
         &self,
         context: &RequestContext<'_>,
@@ -162,8 +163,8 @@ impl SamlIdp {
         }
     }
 
-    /// A request that its service wrote, for this identity provider, a moment ago. The service may leave it
-    /// unsigned unless its metadata says otherwise.
+    /// Checks that a request is from a known SP, is addressed to this IdP, and is recent. It may be
+    /// unsigned, unless the SP's metadata says otherwise.
     fn verify_request(
         &self,
         context: &RequestContext<'_>,
@@ -175,7 +176,7 @@ impl SamlIdp {
         let (must_be_signed, skew) = (sp.metadata.requests_signed, sp.settings.skew());
         let verified = received.verify_signature(&request, &sp);
         let is_signed = verified.map_err(|error| audit_untrusted(context, &sp, &error))?;
-        // The client chooses the identity provider, so the service does not know its address.
+        // With ECP the client chooses the IdP, so the SP cannot know the destination.
         let needs_destination = must_be_signed && !received.is_ecp;
         let result = check_header(context, &request.header, needs_destination, skew);
         result.map_err(|message| malformed(&message))?;
@@ -189,7 +190,7 @@ impl SamlIdp {
 }
 
 impl ReceivedRequest<'_> {
-    /// Whether this metadata has the key and the address of the request.
+    /// Returns whether this metadata has the request's signing key and ACS.
     pub(crate) fn matches_metadata(
         &self,
         request: &AuthnRequest,
@@ -199,7 +200,7 @@ impl ReceivedRequest<'_> {
             && select_acs(&sp.metadata, request, self.is_ecp).is_ok()
     }
 
-    /// Whether a signature proves that the service wrote the request.
+    /// Returns true for a valid signature, and false for a request that is acceptable as unsigned.
     fn verify_signature(
         &self,
         request: &AuthnRequest,
@@ -214,14 +215,14 @@ impl ReceivedRequest<'_> {
             None => return Ok(false),
         };
         match result {
-            // As good as none, which is enough here.
+            // Treat an unverifiable signature as absent, since none is required.
             Err(error) if !must_be_signed && is_inconclusive(&error) => Ok(false),
             result => result.map(|()| true),
         }
     }
 }
 
-/// The end of a sentence about a refusal.
+/// Returns a suffix for an audit message.
 fn format_metadata_age(fetched: Timestamp, now: Timestamp) -> String {
     let age = match now.duration_since(fetched).as_mins().max(0) {
         minutes @ ..120 => pluralize(minutes, "minute", "minutes"),
@@ -231,7 +232,7 @@ fn format_metadata_age(fetched: Timestamp, now: Timestamp) -> String {
     format!("; the copy of its metadata was {age} old (fetched {fetched})")
 }
 
-/// The service that a message names, whatever else is wrong with it. Only for the record.
+/// Extracts the issuer from a message that may be malformed. Use it only for logging.
 pub(crate) fn sniff_issuer(message: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(message);
     let (_, rest) = text.split_once("Issuer")?;
@@ -239,7 +240,7 @@ pub(crate) fn sniff_issuer(message: &[u8]) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Whether a message is neither proven nor disproven to be of its service.
+/// Returns whether the error leaves open if the message is authentic.
 pub(crate) fn is_inconclusive(error: &signature::XmlSignatureError) -> bool {
     use signature::XmlSignatureError::{
         NoCertificate, Sha1NotAllowed, Unsigned, UnsupportedAlgorithm,
@@ -250,9 +251,8 @@ pub(crate) fn is_inconclusive(error: &signature::XmlSignatureError) -> bool {
     )
 }
 
-/// Why a message is not taken as one of the service that it names.
+/// A reason not to believe that a message comes from the SP it names.
 pub(crate) trait UntrustedMessageError: std::fmt::Display {
-    /// The reason for the support desk.
     fn audit_reason(&self) -> RefusalReason;
 }
 
@@ -272,7 +272,7 @@ impl UntrustedMessageError for EndpointSelectionError {
     }
 }
 
-/// Where the response goes, and whether the service can be served there.
+/// Returns the ACS, and whether the requested binding is supported.
 fn select_acs<'p>(
     provider: &'p ServiceProvider,
     request: &AuthnRequest,
@@ -294,14 +294,14 @@ fn select_acs<'p>(
     }
 }
 
-/// Records a message that its alleged sender did not write.
+/// Audits a message that does not match its issuer's metadata.
 pub(crate) fn audit_untrusted(
     context: &RequestContext<'_>,
     sp: &SamlSp,
     error: &dyn UntrustedMessageError,
 ) -> LoginRefusal {
     let entity_id = &sp.metadata.entity_id;
-    // The service may have changed its key or its address since.
+    // The SP may have changed its key or URL since the metadata was fetched.
     let age = sp
         .fetched_at
         .map(|at| format_metadata_age(at, context.date()));
@@ -315,7 +315,8 @@ pub(crate) fn audit_untrusted(
     LoginRefusal::Untrusted
 }
 
-/// Refuses a message. One that cannot be accepted, whoever wrote it, is recorded under the service that it names.
+/// Renders the error page for a rejected message. A malformed one is audited under the SP that it
+/// names.
 pub(crate) fn reject_message(
     context: &RequestContext<'_>,
     refusal: &LoginRefusal,
@@ -341,7 +342,8 @@ pub(crate) fn audit_malformed(context: &RequestContext<'_>, message: &str, sende
     );
 }
 
-/// Whether a message is for this endpoint, and recent. One that must be signed must also say for whom it is.
+/// Checks a message's destination and age. A message that must be signed must also have a
+/// destination.
 pub(crate) fn check_header(
     context: &RequestContext<'_>,
     header: &MessageHeader,

@@ -1,7 +1,7 @@
-//! Which ways of logging in a service accepts, what that demands of users, and what the response says in the end.
+//! Evaluates `RequestedAuthnContext`, and selects the context class for the assertion.
 //!
-//! The demand becomes a part of the definition for this one request. So it holds wherever a session, a ticket or a program is
-//! judged, like all other demands.
+//! The requirement is merged into a copy of the service definition for this request. It is
+//! therefore enforced like any other requirement, for sessions, tickets and API clients alike.
 
 use std::sync::Arc;
 
@@ -17,8 +17,9 @@ use castor_services::factors::Factor;
 use castor_services::user_view::UserView;
 
 impl SamlSp {
-    /// The classes that a request accepts, the preferred one first; empty if it names none. `None` if no login satisfies
-    /// it, unless the definition says what the response has.
+    /// Returns the classes that a request accepts, in order of preference, or an empty list if it
+    /// names none. Returns `None` if no login could satisfy the request and the service definition
+    /// sets no class.
     pub(crate) fn accepted_context_classes(
         &self,
         requested: Option<&RequestedAuthnContext>,
@@ -34,7 +35,8 @@ impl SamlSp {
         })
     }
 
-    /// What the response says about the way in which a user logged in; `None` if the service accepts only others.
+    /// Returns the class to put into the assertion, or `None` if the login satisfies none that the
+    /// SP accepts.
     pub(crate) fn asserted_context_class(
         &self,
         request: &PendingAuthnRequest,
@@ -53,7 +55,7 @@ impl SamlSp {
         };
         let satisfied = satisfied?;
         match self.settings.context_class.as_deref() {
-            // The definition may have a class that only this service knows.
+            // The service definition may set a class that is specific to this SP.
             Some(configured)
                 if AuthnContext::find(configured).is_none() || is_satisfied(&configured) =>
             {
@@ -65,7 +67,8 @@ impl SamlSp {
     }
 }
 
-/// All contexts that satisfy a request, the preferred one first. What the service names itself, it surely knows.
+/// Returns all contexts that satisfy a request, in order of preference. Those that the SP lists are
+/// preferred, because it is sure to recognize them.
 fn matching_contexts(requested: &RequestedAuthnContext) -> Vec<&'static AuthnContext> {
     let listed = requested.classes.iter();
     let find = |class: &String| {
@@ -79,7 +82,7 @@ fn matching_contexts(requested: &RequestedAuthnContext) -> Vec<&'static AuthnCon
         return Vec::new();
     };
     let is_other = |context: &&AuthnContext| !listed.contains(context);
-    // No more than needed is asked of users.
+    // Weakest first, so that no more than necessary is required of the user.
     let mut ascending: Vec<_> = AUTHN_CONTEXTS.iter().collect();
     ascending.sort_by_key(|context| context.strength);
     match requested.comparison {
@@ -106,8 +109,8 @@ fn matching_contexts(requested: &RequestedAuthnContext) -> Vec<&'static AuthnCon
 }
 
 impl PendingAuthnRequest {
-    /// The definition of the service with what this request demands. A service that also accepts a password, but
-    /// prefers a second factor, gets one from those who have one.
+    /// Returns the service definition with this request's requirements added. If the SP prefers a
+    /// second factor but accepts a password, only users who have a factor are asked for it.
     pub(crate) fn apply_contexts(
         &self,
         service: &Arc<RegisteredService>,

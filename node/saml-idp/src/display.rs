@@ -1,7 +1,7 @@
-//! What users read about a service: what its metadata says, in their language.
+//! Describes an SP to users, with the texts of its metadata in their language.
 //!
-//! A browser that loads a picture tells its host of the visit. So a logo of the metadata is shown only if it stands there itself, or
-//! is on the host that gets the response anyway.
+//! Loading an image reveals the visit to its host. A logo is therefore shown only if it is embedded
+//! in the metadata, or has the same origin as the ACS.
 
 use castor_saml::metadata::LocalizedStrings;
 
@@ -12,7 +12,8 @@ use castor_web::language::{LanguagePreferences, LocaleTag};
 use castor_web::pages::ServiceInfo;
 
 impl SamlSp {
-    /// What a page calls it. The definition of a federation does not have the name of one service.
+    /// Returns the SP's name. It comes from the metadata if the service definition is for a
+    /// federation.
     pub(crate) fn display_name(&self, languages: &LanguagePreferences<'_>) -> String {
         match self.service.release.depends_on_sp() {
             true => self.display_info(languages, "").name,
@@ -20,7 +21,7 @@ impl SamlSp {
         }
     }
 
-    /// What a page shows of this service, which takes the response at `consumer`.
+    /// Returns the SP's name, description, logo and links.
     pub(crate) fn display_info(
         &self,
         languages: &LanguagePreferences<'_>,
@@ -28,7 +29,7 @@ impl SamlSp {
     ) -> ServiceInfo {
         let (provider, languages) = (&self.metadata, languages.tags());
         let localized = |texts| select_translation(texts, &languages).map(str::to_owned);
-        // The name and the pages of a definition for a whole federation are not those of this service.
+        // Use the definition's name and links only if it is specific to this SP.
         let pattern = self.service.service_id.replace('\\', "");
         let fallback = match pattern.contains(&provider.entity_id) {
             true => service_info(&self.service),
@@ -39,7 +40,7 @@ impl SamlSp {
         };
         let logos = provider.logos.iter();
         let logos = logos.filter(|logo| is_first_party_logo(&logo.url, acs_url));
-        // The page has room for a square, and the smallest logos are icons for lists.
+        // The page has a square slot, and the smallest logos are list icons.
         let logo = logos.max_by_key(|logo| logo.width.min(logo.height));
         ServiceInfo {
             name: localized(&provider.display_names).unwrap_or(fallback.name),
@@ -60,7 +61,8 @@ fn is_first_party_logo(logo: &str, acs_url: &str) -> bool {
     logo.starts_with("data:") || origin(logo).is_some_and(|logo| Some(logo) == origin(acs_url))
 }
 
-/// The text in the first of these languages that it has, else in English, else in any.
+/// Returns the text in the first available of `languages`, falling back to English and then to any
+/// language.
 pub(crate) fn select_translation<'a>(
     texts: &'a LocalizedStrings,
     languages: &[LocaleTag],

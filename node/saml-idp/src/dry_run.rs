@@ -1,4 +1,4 @@
-//! What a service would be told of a user, for operators who try it. Sends nothing and stores nothing.
+//! Shows operators what an SP would receive for a user, without sending or storing a response.
 
 use std::sync::Arc;
 
@@ -17,11 +17,10 @@ use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, ServiceRegistry};
 use castor_user::User;
 
-/// Stands for a name that each session has anew.
 const TRANSIENT_PLACEHOLDER: &str = "different for each session";
 
 impl SamlIdp {
-    /// Asks a metadata query server about a service that nobody has come from yet, as a login would.
+    /// Looks up an SP by MDQ if it is not cached, as a login would.
     pub async fn prepare_dry_run(
         &self,
         services: &ServiceRegistry,
@@ -34,10 +33,12 @@ impl SamlIdp {
             .await;
     }
 
-    /// What the response to a request without special wishes would say. `None` if there would be none. Blocking.
+    /// Describes the response to a default request. Returns `None` if there would be no assertion.
+    /// Blocking.
     ///
     /// # Errors
-    /// The metadata of the definition does not have the service, or cannot be used.
+    ///
+    /// Fails if the definition's metadata lacks the SP or is unusable.
     pub fn dry_run(
         &self,
         config: &Config,

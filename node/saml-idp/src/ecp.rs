@@ -1,8 +1,10 @@
-//! `/idp/profile/SAML2/SOAP/ECP`: logs in a program without a browser (Enhanced Client or Proxy).
+//! The Enhanced Client or Proxy (ECP) endpoint, `/idp/profile/SAML2/SOAP/ECP`, for login without a
+//! browser.
 //!
-//! The program has the request from the service and takes the response there. It sends the user name and the password
-//! with HTTP Basic. They are checked only for a service whose metadata has an address for such programs, and like those
-//! of the login page. Nobody can be asked for a second factor, so a service that demands one gets a refusal.
+//! The client relays the request from the SP and the response back to it, and sends the user name
+//! and password with HTTP Basic. They are verified as on the login page, but only if the SP's
+//! metadata has a PAOS endpoint. ECP cannot prompt for a second factor, so an SP that requires one
+//! gets an error status.
 
 use axum::Extension;
 use axum::body::Body;
@@ -29,20 +31,19 @@ use castor_web::headers;
 
 const BASIC_CHALLENGE: HeaderValue =
     HeaderValue::from_static("Basic realm=\"CAS\", charset=\"UTF-8\"");
-/// When a program may try again that could not be served, in seconds.
 const RETRY_AFTER_SECS: u64 = 2;
 
-/// Why there is no SAML response.
+/// A failure that is reported as a SOAP fault instead of a SAML response.
 enum EcpError {
-    /// The request is wrong, or cannot be served.
+    /// The request is invalid, or cannot be processed.
     Fault(StatusCode, String),
-    /// User name and password are missing or wrong.
+    /// The user name or password is missing or wrong.
     Unauthorized(&'static str),
-    /// After so many seconds the answer may be another one.
+    /// The client may retry after this many seconds.
     RetryLater(StatusCode, u64),
 }
 
-/// Answers `POST …/SOAP/ECP`.
+/// Handles `POST …/SOAP/ECP`.
 pub(crate) async fn post(Extension(idp): Extension<SamlIdp>, mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
@@ -99,7 +100,7 @@ impl SamlResponder {
             .ok_or_else(internal_error)
     }
 
-    /// The response for the user whose user name and password came with the request.
+    /// Authenticates the user with the Basic credentials, and builds the response.
     async fn ecp_login(self, context: &RequestContext<'_>) -> Result<CanonicalXml, EcpError> {
         let target = self.clone().into_target();
         let (username, password) = parse_basic_auth(context.headers).ok_or(
@@ -150,7 +151,7 @@ impl SamlResponder {
     }
 }
 
-/// User name and password, as HTTP Basic sends them.
+/// Returns the user name and the password.
 fn parse_basic_auth(headers: &HeaderMap) -> Option<(String, Zeroizing<String>)> {
     let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = value.split_once(' ')?;
@@ -183,7 +184,7 @@ fn map_ticket_error(error: TicketError) -> EcpError {
     }
 }
 
-/// Records a refusal as for a browser, and says it to a program.
+/// Audits a rejected request as for a browser, and converts it to a fault.
 fn to_fault(
     context: &RequestContext<'_>,
     refusal: &LoginRefusal,

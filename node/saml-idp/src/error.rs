@@ -1,8 +1,9 @@
-//! `/idp/error`: where services send users whom they have not let in. They fill in the placeholders of the `errorURL` in
-//! the metadata, as the REFEDS profile for this address describes.
+//! The `errorURL` page, `/idp/error`, to which SPs send users whom they have denied access. The SP
+//! fills in the placeholders of the URL in our metadata, as the REFEDS profile specifies.
 //!
-//! *Security*: nothing in the address is signed. It only selects among Castor's own texts and the services that Castor knows.
-//! The words themselves go to the audit record, shortened and marked as unverified.
+//! *Security*: the parameters are unsigned. On the page they only select among Castor's own
+//! messages and known SPs. Their text goes only to the audit log, truncated and marked as
+//! unverified.
 
 use axum::Extension;
 use axum::response::Response;
@@ -23,18 +24,18 @@ use castor_web::form;
 use castor_web::headers::CspOptions;
 use castor_web::pages::{Page, ServiceErrorPage, UnmetRequirement};
 
-/// The query of the `errorURL`. Federations keep it for years, so its names never change.
+/// Federations keep this URL for years, so the parameter names must not change.
 pub(crate) const ERROR_URL_QUERY: &str =
     "?code=ERRORURL_CODE&ts=ERRORURL_TS&rp=ERRORURL_RP&tid=ERRORURL_TID&ctx=ERRORURL_CTX";
 
-/// Most characters that are read of each parameter. It is the limit of SAML for an entity id.
+/// Each parameter is truncated to SAML's limit for an entity id.
 const MAX_VALUE_CHARS: usize = 1_024;
-/// Most characters of the service's words in the record.
+/// The limit for `ctx` in the audit log.
 const MAX_CONTEXT_CHARS: usize = 400;
-/// The profile's limit for the id of a transaction.
+/// The profile's limit for a transaction id.
 const MAX_TRANSACTION_CHARS: usize = 128;
 
-/// What the address says.
+/// The parameters that the SP filled in.
 struct SpErrorReport {
     code: Option<String>,
     entity_id: Option<String>,
@@ -43,12 +44,12 @@ struct SpErrorReport {
     context: Option<String>,
 }
 
-/// Answers `GET /idp/error`.
+/// Handles `GET /idp/error`.
 pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest) -> Response {
     let context = request.context();
     let report = SpErrorReport::parse(request.raw_query());
     let (category, reason) = report.classify();
-    // Who only tests that the page is there has not been refused.
+    // Do not audit a HEAD request, which only checks that the page exists.
     if request.head.method == Method::GET {
         let user = find_user(&context).await;
         let (entity_id, detail) = (report.entity_id.as_deref(), report.audit_detail());
@@ -69,7 +70,7 @@ pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest
             cause,
         );
     }
-    // No server is asked: a service at which a user has just logged in is known.
+    // No MDQ lookup is needed: the user has just logged in to the SP, so its metadata is cached.
     let (providers, services) = (&idp.inner.providers, &context.sso.services);
     let find_sp = |id: &String| providers.resolve(services, id, context.date()).ok();
     let sp = report
@@ -82,7 +83,7 @@ pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest
     context.page(StatusCode::OK, &page, &CspOptions::default())
 }
 
-/// Who is logged in in this browser.
+/// Returns the user of the browser's SSO session.
 async fn find_user(context: &RequestContext<'_>) -> Option<String> {
     let SessionCookie::Session { id, .. } = context.read_session_cookie() else {
         return None;
@@ -109,7 +110,7 @@ fn build_page(
     let help = help
         .as_ref()
         .and_then(|pages| select_translation(pages, &languages.tags()));
-    // The address of the response only decides about the logo, which this page does not show.
+    // The ACS URL affects only the logo, which this page does not show.
     let info = sp.map(|sp| sp.display_info(&languages, ""));
     ServiceErrorPage {
         requirement: category,
@@ -124,7 +125,7 @@ fn build_page(
 }
 
 impl SpErrorReport {
-    /// A parameter that cannot be read, or that is still its placeholder, counts as absent.
+    /// A parameter that is invalid, or still holds its placeholder, is treated as absent.
     fn parse(query: &[u8]) -> Self {
         let value = |name: &str| {
             let value = form::find_single(query, name)?;
@@ -142,7 +143,7 @@ impl SpErrorReport {
         }
     }
 
-    /// What the user is told, and the help desk.
+    /// Returns the explanation for the user and the reason for the audit log.
     fn classify(&self) -> (UnmetRequirement, RefusalReason) {
         let context = self.context.as_deref().unwrap_or_default();
         let mut tokens = context.split([' ', ',', ';']);
@@ -176,7 +177,7 @@ impl SpErrorReport {
         }
     }
 
-    /// What operators need to ask the service.
+    /// Formats the details that an operator needs when contacting the SP.
     fn audit_detail(&self) -> Option<String> {
         let quote = |name: &str, text: &Option<String>, max_chars: usize| {
             Some(format!(
@@ -194,14 +195,15 @@ impl SpErrorReport {
     }
 }
 
-/// The usual name of an attribute that federations agree on, whichever of its names this is.
+/// Returns the friendly name of a standard attribute, given any of its names.
 fn standard_friendly_name(name: &str) -> Option<&'static str> {
     attribute_names::friendly_name_for_urn(attribute_names::attribute_urn(
         attribute_names::short_name(name),
     )?)
 }
 
-/// The beginning of a text in visible ASCII, without the marks that end a quotation or begin a command in advice.
+/// Truncates a text and restricts it to printable ASCII. Quotes and backticks are replaced, because
+/// they delimit values and commands in messages to operators.
 fn sanitize(text: &str, max_chars: usize) -> String {
     let replace = |c: char| match c {
         '"' | '`' => '\'',

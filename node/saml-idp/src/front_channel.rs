@@ -1,6 +1,7 @@
-//! The messages that a browser brings to services after a logout.
+//! Builds the logout messages that the browser carries to SPs.
 //!
-//! A step has what the message needs, as a short text. The message is written when its turn comes ([`round`]).
+//! Each step is stored as a short JSON string. Its message is written only when the [`round`]
+//! reaches that step.
 //!
 //! [`round`]: castor_sso::sign_in::front_logout
 
@@ -23,31 +24,30 @@ use castor_services::saml::LogoutBinding;
 use castor_sso::sign_in::front_logout::LogoutHop;
 use castor_sso::sign_in::request::RequestContext;
 
-/// How long a request counts.
 const REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 
-/// What a browser does at a service.
+/// One step of a front-channel logout.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum LogoutStep {
-    /// It brings the request to end a session.
+    /// Delivers a logout request to an SP.
     #[serde(rename = "p")]
     Request(PendingLogout),
-    /// It returns to the service that asked for the logout, with the answer.
+    /// Delivers the logout response to the SP that initiated the logout.
     #[serde(rename = "a")]
     Response {
-        /// The entity id of the service.
+        /// The entity id of the SP.
         application: String,
-        /// The id of its request.
+        /// The id of the SP's request.
         request: String,
-        /// What the service gets back unchanged.
+        /// Returned to the SP unchanged.
         relay_state: Option<String>,
     },
 }
 
-/// A user's session at one service, as the request to end it names them.
+/// Identifies a user's session at one SP, for a logout request.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct PendingLogout {
-    /// What the session remembers of the service ([`SamlSp::service_url`]).
+    /// The SP as recorded in the SSO session ([`SamlSp::service_url`]).
     #[serde(rename = "a")]
     pub(crate) service_url: String,
     #[serde(rename = "n")]
@@ -85,7 +85,6 @@ impl PendingLogout {
     }
 }
 
-/// A message on its way to a service.
 struct OutgoingMessage<'a> {
     kind: SamlMessageKind,
     xml: CanonicalXml,
@@ -94,7 +93,7 @@ struct OutgoingMessage<'a> {
 }
 
 impl OutgoingMessage<'_> {
-    /// The URL, and the fields of the form that is posted there; a redirect has none.
+    /// Returns the URL and the form fields to post to it. A redirect has no fields.
     fn encode(self, binding: &str, url: &str) -> Option<(String, Vec<(String, String)>)> {
         let (kind, relay_state) = (self.kind, self.relay_state);
         if binding == REDIRECT {
@@ -118,7 +117,7 @@ impl LogoutStep {
 }
 
 impl SamlSp {
-    /// Where the answer to a request to log out goes; `None` if the service wants none or cannot take one.
+    /// Returns `None` if logout responses are disabled for this SP, or it has no endpoint for them.
     pub(crate) fn logout_response_endpoint(&self) -> Option<&SamlEndpoint> {
         let settings = &self.settings.logout;
         let preferred = settings.binding.map(|binding| match binding {
@@ -131,7 +130,7 @@ impl SamlSp {
 }
 
 impl SamlIdp {
-    /// Writes the message of a step, for the service as its definition and metadata are now.
+    /// Writes the message for a step, using the SP's current definition and metadata.
     pub(crate) fn build_logout_hop(
         &self,
         context: &RequestContext<'_>,

@@ -1,4 +1,4 @@
-//! What the identity provider calls itself, and its addresses.
+//! The IdP's entity id and endpoint URLs.
 
 use castor_saml::address;
 
@@ -10,23 +10,21 @@ use castor_web::paths::{
     SAML_SIMPLE_SIGN_SSO,
 };
 
-/// The end of the usual entity id.
 const DEFAULT_ENTITY_PATH: &str = "/idp";
 
-/// The names under which services know the identity provider.
+/// The identifiers by which SPs know the IdP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SamlIssuer {
-    /// Its entity id.
     pub(crate) entity_id: String,
-    /// The URL of Castor, as users see it.
+    /// Castor's public URL.
     base_url: String,
-    /// The same without the path.
+    /// The public URL without its path.
     origin: String,
 }
 
 impl SamlIssuer {
-    /// `None` if neither `http.public_url` nor an entity id of the usual form tells the address of Castor: services
-    /// compare addresses, so these must not depend on a request.
+    /// Returns `None` if the public URL follows neither from `http.public_url` nor from the entity
+    /// id. It must not come from a request, because SPs compare URLs.
     pub(crate) fn from_config(config: &Config) -> Option<Self> {
         let configured = config.saml.entity_id.as_deref();
         let base = match &config.http.public_url {
@@ -41,13 +39,13 @@ impl SamlIssuer {
         })
     }
 
-    /// The URL of one of its paths.
+    /// Returns the public URL for a path.
     pub(crate) fn url(&self, path: &str) -> String {
         format!("{}{path}", self.base_url)
     }
 
-    /// Whether a message that names this destination is for the identity provider. Services that knew Shibboleth use
-    /// the same paths at the root of the host.
+    /// Returns whether a `Destination` is one of our endpoints. SPs that were set up for Shibboleth
+    /// use the same paths at the root of the host.
     pub(crate) fn matches_destination(&self, destination: &str) -> bool {
         let paths = [
             SAML_REDIRECT_SSO,
@@ -65,7 +63,7 @@ impl SamlIssuer {
 }
 
 impl SamlSp {
-    /// What the identity provider calls itself to this service.
+    /// Returns our entity id for this SP. The service definition may override it.
     pub(crate) fn idp_entity_id(&self, issuer: &SamlIssuer) -> String {
         let configured = self.settings.issuer.as_ref();
         configured.unwrap_or(&issuer.entity_id).clone()

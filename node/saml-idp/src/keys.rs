@@ -1,8 +1,9 @@
-//! The keys with which the identity provider signs. The cluster keeps them as sealed documents, so every node has the same.
+//! The IdP's signing keys. The cluster stores them as sealed documents, so all nodes have the same
+//! keys.
 //!
-//! No node makes a key by itself: three nodes would make three. A key is published first, signs from the moment at which
-//! an operator activates it, and stays published until it is retired, because services learn of a key at their own
-//! pace.
+//! A node never generates a key on its own, because each node would generate a different one. SPs
+//! refresh metadata at their own pace, so a key is first published, then activated by an operator,
+//! and stays published until it is retired.
 
 use std::sync::Arc;
 
@@ -14,20 +15,19 @@ use zeroize::Zeroizing;
 use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
 use castor_services::saml::{SigningMode, SpSigningSettings};
 
-/// The keys in force.
+/// The current key set.
 #[derive(Debug, Default)]
 pub(crate) struct SamlKeys(ArcSwap<SamlKeySet>);
 
-/// The keys at one moment.
+/// A snapshot of the keys.
 #[derive(Debug, Default)]
 pub(crate) struct SamlKeySet {
-    /// The active one first.
+    /// The active key comes first.
     credentials: Vec<SamlCredential>,
-    /// Whether there is an active one.
     has_active: bool,
 }
 
-/// No key signs for a service.
+/// No key matches an SP's signing settings.
 #[derive(Debug, thiserror::Error)]
 #[error("there is no signing key for it; `castor saml list` shows the keys")]
 pub(crate) struct NoSigningKeyError;
@@ -37,7 +37,7 @@ impl SamlKeys {
         self.0.load_full()
     }
 
-    /// Puts the keys of these documents in force.
+    /// Replaces the key set with the keys in these documents.
     pub(crate) fn replace(&self, documents: &[Zeroizing<String>]) {
         let mut keys: Vec<(SamlKeyState, String, SamlCredential)> = Vec::new();
         for document in documents {
@@ -49,7 +49,7 @@ impl SamlKeys {
                 Err(error) => tracing::error!(%error, "a SAML key cannot be used"),
             }
         }
-        // The same order on every node.
+        // Sort, so that the order is the same on every node.
         keys.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         self.0.store(Arc::new(SamlKeySet {
             has_active: keys
@@ -64,7 +64,7 @@ impl SamlKeys {
 }
 
 impl SamlKeySet {
-    /// The key that signs for a service, whose definition may name another one than the active one.
+    /// Returns the key for an SP. Its definition may select a key other than the active one.
     pub(crate) fn signing_key(&self, settings: &SpSigningSettings) -> Option<&SamlCredential> {
         if settings.key.is_none() && settings.algorithm.is_none() {
             return self.active();
@@ -73,7 +73,7 @@ impl SamlKeySet {
         credentials.find(|credential| settings.allows_key(credential.certificate()))
     }
 
-    /// The key for a message that the definition may leave unsigned.
+    /// Returns the key for a message, or `None` if the definition leaves that message unsigned.
     pub(crate) fn optional_signing_key(
         &self,
         policy: SigningMode,
@@ -88,17 +88,17 @@ impl SamlKeySet {
         }
     }
 
-    /// The key that signs where no definition says otherwise.
+    /// Returns the default signing key.
     pub(crate) fn active(&self) -> Option<&SamlCredential> {
         self.credentials.first().filter(|_| self.has_active)
     }
 
-    /// When the certificate of the active key ends.
+    /// Returns when the active key's certificate expires.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         Some(self.active()?.certificate().not_after())
     }
 
-    /// The certificates for the metadata.
+    /// Returns the certificates to publish in the metadata.
     pub(crate) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
         self.credentials.iter().map(SamlCredential::certificate)
     }

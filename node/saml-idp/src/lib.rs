@@ -1,22 +1,25 @@
-//! The SAML 2 identity provider: services that speak SAML log in at the same pages as those that speak CAS.
+//! The SAML 2 identity provider. It shares its login pages with the other protocols.
 //!
-//! | path | file |
+//! | path | module |
 //! |---|---|
 //! | `/idp/metadata`, `/idp/shibboleth` | `metadata` |
 //! | `/idp/error` | `error` |
 //! | `/idp/profile/SAML2/…/SSO` | `single_sign_on` |
 //! | `/idp/profile/SAML2/…/SLO` | `single_logout` |
-//! | `/idp/profile/SAML2/SOAP/ECP` | `ecp`: a login without a browser |
+//! | `/idp/profile/SAML2/SOAP/ECP` | `ecp`: login without a browser |
 //!
-//! A request for a login is [checked](checks) once and sealed into a token (`request`). The login page carries the token as its
-//! `service`, so any node can go on, and `answer` writes the response in the end. Nothing is stored between the two.
+//! An authentication request is [validated](checks) once and sealed into a token (`request`). The
+//! login page carries the token as its `service` parameter, so nothing is stored and any node can
+//! continue the login. After the login, `response` writes the SAML response.
 //!
-//! Users can be told first what a service learns (`attribute_notice`), and what it says about itself (`recipient`).
+//! Before that, the user may be shown the attributes to be released (`attribute_notice`) and a
+//! description of the SP (`display`).
 //!
-//! `contexts` compares the ways of logging in that a service accepts with what a user did.
+//! `contexts` matches the requested authentication contexts against the login.
 //!
-//! `keys` has the keys that sign, [`castor_metadata`] the metadata of the services, `release` what they learn,
-//! `name_id` and `attributes` how that is written, `notices` how they are told of a logout, `front_channel` what the browser brings them then.
+//! `keys` holds the signing keys, and [`castor_metadata`] the metadata of the SPs. `release`
+//! selects the data for an SP, which `name_id` and `attributes` encode. `logout_requests` and
+//! `front_channel` notify SPs of a logout.
 
 mod attribute_notice;
 mod attributes;
@@ -58,7 +61,7 @@ use castor_web::paths::{
 use issuer::SamlIssuer;
 use keys::SamlKeys;
 
-/// The identity provider; cheap to clone.
+/// The identity provider's state. It is cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct SamlIdp {
     inner: Arc<Inner>,
@@ -70,23 +73,23 @@ struct Inner {
     providers: MetadataResolver,
 }
 
-/// What an operator should look at.
+/// The state of the keys and the metadata, for monitoring.
 #[derive(Clone, Debug)]
 pub struct SamlHealth {
-    /// A line for each service or source that cannot be used.
+    /// One line for each unusable SP or metadata source.
     pub problems: Option<String>,
-    /// When the certificate of the key that signs ends.
+    /// When the signing certificate expires.
     pub certificate_expires_at: Option<Timestamp>,
-    /// When the first metadata ends.
+    /// The earliest expiry of any metadata.
     pub metadata_expires_at: Option<Timestamp>,
-    /// When the publisher that has not answered for longest did so.
+    /// The last successful fetch from the source that was refreshed least recently.
     pub oldest_metadata_fetch: Option<Timestamp>,
-    /// How many servers gave no metadata, or none that can be accepted, when this node tried last.
+    /// The number of servers from which this node's last fetch got no acceptable metadata.
     pub failing_sources: usize,
 }
 
 impl SamlIdp {
-    /// An identity provider for the services of this metadata.
+    /// Creates an identity provider for these SPs.
     pub fn new(providers: MetadataResolver) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -96,7 +99,8 @@ impl SamlIdp {
         }
     }
 
-    /// Its endpoints, below the prefix and at the root of the host, where a Shibboleth identity provider has them.
+    /// Builds the routes, both below the path prefix and at the root of the host, where a
+    /// Shibboleth IdP has them.
     pub fn router(&self, sso: &Arc<Sso>) -> Router {
         let routes: [(&str, MethodRouter<Arc<Sso>>); 10] = [
             (SAML_METADATA, get(metadata::get)),
@@ -125,7 +129,7 @@ impl SamlIdp {
         router.with_state(Arc::clone(sso))
     }
 
-    /// The services that this node knows, for operators.
+    /// Lists the SPs that this node knows, for operators.
     pub fn report(&self, config: &Config, now: Timestamp) -> SamlReport {
         let issuer = SamlIssuer::from_config(config);
         let mut applications = self.inner.providers.report(now);
@@ -137,7 +141,7 @@ impl SamlIdp {
         }
     }
 
-    /// What an operator should look at.
+    /// Returns the state of the keys and the metadata.
     pub fn health(&self, now: Timestamp) -> SamlHealth {
         let problems = self.inner.providers.problems(now);
         SamlHealth {
@@ -149,17 +153,17 @@ impl SamlIdp {
         }
     }
 
-    /// Puts these keys in force. Blocking.
+    /// Replaces the signing keys. Blocking.
     pub fn set_keys(&self, keys: &[Zeroizing<String>]) {
         self.inner.keys.replace(keys);
     }
 
-    /// Puts the metadata in force as it is now. Blocking.
+    /// Reloads the metadata. Blocking.
     pub fn refresh(&self, services: &ServiceRegistry, now: Timestamp) {
         self.inner.providers.refresh(services, now);
     }
 
-    /// Fetches again what is due, as far as it is the turn of this node.
+    /// Fetches the metadata that is due, if it is this node's turn.
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
         self.inner.providers.fetch_due(services, now).await;
     }

@@ -1,7 +1,7 @@
-//! Tells services that speak SAML that a session has ended.
+//! Builds the logout requests that notify SPs of the end of a session.
 //!
-//! A node posts the request itself where the metadata has an address for that (SOAP). Otherwise, or if it
-//! may not call that address, the browser goes there.
+//! If the SP's metadata has a SOAP endpoint, a node posts the request there. If it has none, or the
+//! node may not call it, the browser carries the request.
 
 use std::fmt::Display;
 
@@ -89,8 +89,9 @@ impl LogoutMessageBuilder for SamlIdp {
 }
 
 impl SamlSp {
-    /// The networks into which a call to this URL may go. The metadata is the word of the service alone, so it opens
-    /// private networks only for the host in the entity id, and only if the definition names that host.
+    /// Returns the networks that a request to this URL may reach. The SP controls its metadata, so
+    /// private networks are allowed only for the host of the entity id, and only if the service
+    /// definition names that host.
     fn allowed_networks(&self, url: &str) -> NetworkScope {
         let entity_id = &self.metadata.entity_id;
         let is_same_host = match (CallTarget::parse(entity_id), CallTarget::parse(url)) {

@@ -1,4 +1,4 @@
-//! `/idp/metadata`: what services have to know of the identity provider. Every node gives the same bytes.
+//! Serves the IdP's metadata at `/idp/metadata`. The document is identical on every node.
 
 use axum::Extension;
 use axum::response::Response;
@@ -17,7 +17,7 @@ use castor_web::paths::{
     SAML_SIMPLE_SIGN_SSO,
 };
 
-/// The formats of names, the default first.
+/// The first is the default.
 const NAME_ID_FORMATS: [&str; 4] = [
     "urn:oasis:names:tc:SAML:2.0:nameid-format:transient",
     "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent",
@@ -25,7 +25,7 @@ const NAME_ID_FORMATS: [&str; 4] = [
     "urn:oasis:names:tc:SAML:1.1:nameid-format:unspecified",
 ];
 
-/// Answers `GET /idp/metadata`.
+/// Handles `GET /idp/metadata`.
 pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest) -> Response {
     let context = request.context();
     let Some(text) = idp.metadata(&context.sso.config.load()) else {
@@ -36,7 +36,7 @@ pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest
 }
 
 impl SamlIdp {
-    /// The metadata of the identity provider; `None` while it has no address or no key.
+    /// Returns the IdP's metadata, or `None` if there is no public URL or no active key.
     pub fn metadata(&self, config: &Config) -> Option<String> {
         let (issuer, keys) = (SamlIssuer::from_config(config)?, self.inner.keys.load());
         keys.active()?;

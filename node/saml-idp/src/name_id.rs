@@ -1,7 +1,8 @@
-//! The name by which a service knows a user.
+//! Computes the `NameID` by which an SP knows a user.
 //!
-//! It follows from the session, the definition and the request, and from the persistent names that another identity provider
-//! has given out, which all nodes have. So any node can write it again when the session ends.
+//! It depends only on the session, the service definition, the request, and the replicated
+//! persistent ids that were imported from another IdP. Any node can therefore compute it again at
+//! logout.
 
 use std::cell::LazyCell;
 
@@ -17,13 +18,13 @@ use castor_services::saml::NameIdQualifier;
 use castor_user::name::to_nfc;
 use castor_user::{UserKey, UserName};
 
-/// Context strings of BLAKE3's key derivation. The key of a session is known to the nodes alone.
+/// Context strings for BLAKE3 key derivation. The input is the session key, which only the nodes
+/// know.
 const TRANSIENT_ID_CONTEXT: &str = "castor 2026 saml transient name v1";
 const SESSION_INDEX_CONTEXT: &str = "castor 2026 saml session index v1";
 
 pub(crate) const TRANSIENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 pub(crate) const PERSISTENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
-/// Formats that a request may choose.
 const REQUESTABLE_FORMATS: [&str; 6] = [
     TRANSIENT_FORMAT,
     PERSISTENT_FORMAT,
@@ -34,7 +35,8 @@ const REQUESTABLE_FORMATS: [&str; 6] = [
 ];
 /// The transient format of Shibboleth for SAML 1. Metadata for both versions still lists it.
 const SHIBBOLETH_FORMAT: &str = "urn:mace:shibboleth:1.0:nameIdentifier";
-/// Formats that metadata cannot choose: they need more than a name, or are not for SAML 2.
+/// Formats in an SP's metadata that are ignored, because they need more than a plain value or are
+/// not for SAML 2.
 const UNSUPPORTED_FORMATS: [&str; 3] = [
     "urn:oasis:names:tc:SAML:2.0:nameid-format:encrypted",
     "urn:oasis:names:tc:SAML:2.0:nameid-format:entity",
@@ -56,7 +58,8 @@ pub(crate) enum NameIdFormatError {
     OnlyOpaque,
 }
 
-/// The format that is meant by an older name, or by one with another version of SAML in it. Many products write that.
+/// Maps a legacy URN, or one with the wrong SAML version, to the standard format. Many products
+/// send these.
 fn standard_format(format: &str) -> Option<&'static str> {
     let legacy = is_same_format(format, SHIBBOLETH_FORMAT).then_some(TRANSIENT_FORMAT);
     legacy.or_else(|| {
@@ -66,12 +69,12 @@ fn standard_format(format: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether two names of formats differ at most in letter case and in the version of SAML.
+/// Compares two format URNs, ignoring case and the SAML version.
 fn is_same_format(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b) || format_suffix(a).is_some_and(|a| format_suffix(b) == Some(a))
 }
 
-/// The last part of the name of a standard format, in lower case.
+/// Returns the last part of a standard format URN, in lower case.
 fn format_suffix(format: &str) -> Option<String> {
     let format = format.trim().to_ascii_lowercase();
     let (version, rest) = format
@@ -86,7 +89,7 @@ fn format_suffix(format: &str) -> Option<String> {
         .then(|| name.to_owned())
 }
 
-/// What a service calls a session, also in its request to end it.
+/// Derives the `SessionIndex` by which an SP identifies a session, including in logout requests.
 pub(crate) fn session_index(session: &TicketKey, entity_id: &str) -> String {
     derive_id(SESSION_INDEX_CONTEXT, session, entity_id)
 }
@@ -100,23 +103,23 @@ fn derive_id(context: &str, session: &TicketKey, entity_id: &str) -> String {
     format!("_{:032x}", u128::from_be_bytes(id))
 }
 
-/// The names of a user at one service, from which the format selects.
+/// The possible `NameID` values of a user at one SP. The format selects among them.
 pub(crate) struct NameIdCandidates<'a> {
-    /// The user name that the definition makes; `None` if it makes none that may last.
+    /// The user name according to the service definition. `None` if there is no stable one.
     pub(crate) username: Option<String>,
-    /// The persistent name that another identity provider has given out. Most services never need it.
+    /// Looked up lazily, because most SPs do not need it.
     imported: LazyCell<Option<String>, Box<dyn FnOnce() -> Option<String> + 'a>>,
 }
 
 impl NameIdCandidates<'_> {
-    /// The persistent name that another identity provider has given out.
+    /// Returns the persistent id that was imported from another IdP.
     pub(crate) fn imported_id(&self) -> Option<&str> {
         self.imported.as_deref()
     }
 }
 
 impl SamlIdp {
-    /// The name for which the user's NameID was imported, if it differs from the user's in case.
+    /// Returns the user name under which this user's `NameID` was imported, if it differs in case.
     pub(crate) fn find_case_conflict(
         &self,
         config: &Config,
@@ -132,7 +135,7 @@ impl SamlIdp {
             .filter(|owner| *owner != to_nfc(user.as_str()))
     }
 
-    /// The names of a user at a service, still without the user name.
+    /// Creates the candidates for a user at an SP. The caller sets `username`.
     pub(crate) fn name_id_candidates<'a>(
         &'a self,
         config: &Config,
@@ -155,8 +158,8 @@ impl SamlIdp {
 }
 
 impl SamlSp {
-    /// What the session remembers of this service. The format of the name belongs to it if the request chose it,
-    /// because the request to log out must use the same.
+    /// Returns the string under which the SSO session records this SP. It includes a non-default
+    /// `NameID` format, because the logout request must use the same format.
     pub(crate) fn service_url(&self, format: &str) -> String {
         let entity_id = &self.metadata.entity_id;
         if self.default_format() == format {
@@ -166,7 +169,7 @@ impl SamlSp {
         }
     }
 
-    /// The entity id and the format in such an address.
+    /// Splits the result of `service_url` into the entity id and the format.
     pub(crate) fn parse_service_url(url: &str) -> (&str, Option<&str>) {
         match url.split_once("#urn:") {
             Some((entity_id, _)) => (entity_id, url.get(entity_id.len() + 1..)),
@@ -174,14 +177,15 @@ impl SamlSp {
         }
     }
 
-    /// The format of the name: the definition decides, then the request, then the metadata.
+    /// Selects the format. The service definition takes precedence, then the request, then the
+    /// metadata.
     pub(crate) fn select_name_id_format(
         &self,
         requested: Option<&str>,
     ) -> Result<String, NameIdFormatError> {
         let default = self.default_format();
         let is_negotiable = self.settings.name_id.format.is_none();
-        // Some services write 2.0 in it.
+        // Match the suffix, because some SPs put version 2.0 into this URN.
         let is_unspecified = |requested: &str| {
             requested
                 .to_ascii_lowercase()
@@ -193,11 +197,12 @@ impl SamlSp {
             Some(requested) if requested == default || REQUESTABLE_FORMATS.contains(&requested) => {
                 requested
             }
-            // It gets the spelling of its own metadata, which it knows.
+            // Use the spelling from the SP's own metadata, which it recognizes.
             Some(requested) if is_same_format(requested, default) => default,
             Some(requested) => standard_format(requested).unwrap_or(requested),
         };
-        // Anybody can write an unsigned request, so it gets no user name for a service that needs none.
+        // Anyone can forge an unsigned request, so a request must not obtain the user name for an
+        // SP that lists only the transient format.
         let listed = &self.metadata.name_id_formats;
         let only_transient = !listed.is_empty()
             && listed
@@ -216,7 +221,6 @@ impl SamlSp {
         }
     }
 
-    /// The formats that a request may choose.
     fn requestable_formats(&self) -> &'static [&'static str] {
         match self.settings.name_id.is_opaque {
             true => &[TRANSIENT_FORMAT, PERSISTENT_FORMAT],
@@ -224,12 +228,12 @@ impl SamlSp {
         }
     }
 
-    /// The format of a name that the service has got already, as [`parse_service_url`](Self::parse_service_url) tells it.
+    /// Returns the format of an earlier `NameID`, given the one that `parse_service_url` found.
     pub(crate) fn issued_format(&self, recorded: Option<&str>) -> String {
         recorded.unwrap_or_else(|| self.default_format()).to_owned()
     }
 
-    /// The format where the request chooses none.
+    /// Returns the format for a request that specifies none.
     fn default_format(&self) -> &str {
         if let Some(required) = &self.settings.name_id.format {
             return required;
@@ -246,12 +250,13 @@ impl SamlSp {
                     .any(|other| is_same_format(format, other))
             }),
         };
-        // Under another spelling, a transient name would be the user name.
+        // Normalize the transient format. With any other spelling, the value would be the user
+        // name.
         let stable = supported.filter(|format| !is_same_format(format, TRANSIENT_FORMAT));
         stable.unwrap_or(TRANSIENT_FORMAT)
     }
 
-    /// The name of a user in this format.
+    /// Builds the user's `NameID` in this format.
     pub(crate) fn name_id(
         &self,
         issuer: &SamlIssuer,
@@ -261,7 +266,8 @@ impl SamlSp {
     ) -> NameId {
         match self.stable_id(names, &format) {
             Some(name) => self.qualified_name_id(issuer, name.to_owned(), format),
-            // Also for a user who can have no lasting name: the service must not take this one for it.
+            // A user without a stable id also gets the transient format, so that the SP does not
+            // treat the value as stable.
             None => {
                 let name = derive_id(TRANSIENT_ID_CONTEXT, session, &self.metadata.entity_id);
                 self.qualified_name_id(issuer, name, TRANSIENT_FORMAT.to_owned())
@@ -269,7 +275,7 @@ impl SamlSp {
         }
     }
 
-    /// The name of a user in this format; `None` if each session has another one.
+    /// Returns the value for this format, or `None` if it differs for each session.
     pub(crate) fn stable_id<'n>(
         &self,
         names: &'n NameIdCandidates<'_>,
@@ -283,7 +289,7 @@ impl SamlSp {
         }
     }
 
-    /// A name that is known, with what stands around it.
+    /// Builds a `NameID` from a value, with the configured qualifiers.
     pub(crate) fn qualified_name_id(
         &self,
         issuer: &SamlIssuer,

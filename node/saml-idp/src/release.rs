@@ -1,4 +1,5 @@
-//! What a service learns about a user. Responses, notices, requests to log out and the trials of operators ask here.
+//! Selects the user data that is released to an SP. Responses, attribute notices, logout requests
+//! and dry runs all use this module.
 
 use castor_api::decisions::ReleaseDecision;
 use castor_config::Config;
@@ -11,20 +12,21 @@ use crate::name_id::NameIdCandidates;
 use crate::request::PendingAuthnRequest;
 use crate::sp::SamlSp;
 
-/// What a service learns about a user.
+/// The user data that an SP receives.
 pub(crate) struct SpRelease<'a> {
-    /// The names from which the format of the `NameID` selects.
     pub(crate) names: NameIdCandidates<'a>,
-    /// Under the names that the definition gives them; [`SamlSp::encode_attributes`] makes the official ones.
+    /// Named as in the service definition. [`SamlSp::encode_attributes`] maps them to standard
+    /// names.
     pub(crate) attributes: Attributes,
-    /// Why each attribute is there or is not. Empty for most definitions that are not for a federation.
+    /// Why each attribute is released or withheld. Empty for most definitions that are not for a
+    /// federation.
     pub(crate) decisions: Vec<ReleaseDecision>,
 }
 
 impl SamlIdp {
-    /// What a service learns in the answer to `request`, or to one without special wishes.
+    /// Evaluates the release policy for `request`, or for a default request.
     ///
-    /// `None` if the user has no user name there.
+    /// Returns `None` if the user has no user name for this SP.
     pub(crate) fn release<'a>(
         &'a self,
         config: &Config,
@@ -49,7 +51,8 @@ impl SamlIdp {
         let released = user.release_to_sp(&provider)?;
         let is_opaque = sp.settings.name_id.is_opaque;
         names.username = Some(released.user);
-        // The user name would stand in for the missing attribute, and may be somebody else's value of it.
+        // The user name would replace the missing attribute, and could equal another user's value
+        // of it.
         if is_opaque && user.lacks_name_attribute() {
             names.username = None;
         }

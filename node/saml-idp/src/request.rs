@@ -1,7 +1,8 @@
-//! A request for a login, after it was checked: sealed into a token that the browser carries through the login page.
+//! Carries a validated authentication request through the login page.
 //!
-//! Any node opens it. It contains no credential: whoever has it gets a response for the user who logs in, and only at
-//! the address that the metadata of the service names. It ends when the login page would.
+//! The request is sealed, and any node can decrypt it. It is not a credential: it only yields a
+//! response for the user who logs in, and only at an ACS in the SP's metadata. It expires with the
+//! login flow.
 
 use std::sync::Arc;
 
@@ -31,60 +32,62 @@ use castor_sso::sign_in::target::{
 use castor_web::flow::FlowState;
 use castor_web::pages::{ErrorPageKind, ServiceInfo};
 
-/// What stands before the token in `service`.
+/// Precedes the sealed request in the `service` parameter.
 const SERVICE_PREFIX: &str = "castor://saml?";
 const SEAL_CONTEXT: &[u8] = b"saml request";
 const EXPIRED_MESSAGE: &str = "the login request has expired; open the application again";
-/// How far the clock of the node that sealed the request may be ahead, in milliseconds.
+/// How far the clock of the node that sealed the request may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
-/// A request that was checked.
+/// A validated authentication request that waits for the login.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PendingAuthnRequest {
-    /// The entity id of the service.
+    /// The entity id of the SP.
     #[serde(rename = "a")]
     pub(crate) entity_id: String,
-    /// Where the response goes.
     #[serde(rename = "c")]
     pub(crate) acs_url: String,
-    /// The id of the request; `None` if Castor's own page began.
+    /// The id of the request. `None` for an IdP-initiated login.
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<String>,
-    /// What the service gets back unchanged.
+    /// Returned to the SP unchanged.
     #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
     pub(crate) relay_state: Option<String>,
-    /// The format of the name that it wants.
     #[serde(rename = "f")]
     pub(crate) name_id_format: String,
-    /// The classes of ways to log in that the service accepts, the preferred one first; empty if it names none.
+    /// The accepted authentication context classes, in order of preference. Empty if the SP
+    /// requests none.
     #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) contexts: Vec<String>,
-    /// On whose behalf it asks, as far as the request was signed and a policy cares.
+    /// The `RequesterID` values that are relevant to the release policy. Empty unless the request
+    /// was signed.
     #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) requesters: Vec<String>,
-    /// Its `AttributeConsumingServiceIndex`.
+    /// The `AttributeConsumingServiceIndex`.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) attribute_set: Option<u16>,
-    /// Whether nobody may be asked anything.
+    /// Whether user interaction is forbidden.
     #[serde(rename = "p", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) passive: bool,
-    /// Whether a session is not enough.
+    /// Whether the user must authenticate even with an SSO session.
     #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) force_authn: bool,
-    /// Whether a session is enough only if it began after the request: a user has typed the password for it, and reads a page.
+    /// Set after a forced authentication, while the user reads a further page. Only a session that
+    /// was authenticated after `received_at` is then accepted.
     #[serde(rename = "s", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_forced: bool,
-    /// When it was checked.
+    /// In ticket time.
     #[serde(rename = "t")]
     pub(crate) received_at: u64,
 }
 
 impl PendingAuthnRequest {
-    /// The request as the parameters of the login page; `None` if it is too long.
+    /// Seals the request into the parameters of the login page. Returns `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
         let tickets = &context.sso.replica;
         let mut value = serde_json::to_value(&self).ok()?;
-        // A node of the release before may go on with the request, and would claim this in its response.
+        // A node of the previous release may continue the login. It reads the context class from
+        // this field.
         value["k"] = PASSWORD_PROTECTED.into();
         let json = serde_json::to_vec(&value).ok()?;
         let (keyring, nonce) = (tickets.keyring(), context.sso.nonce());
@@ -104,12 +107,12 @@ impl PendingAuthnRequest {
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
     }
 
-    /// Whether it is enough that a user typed the password at this time.
+    /// Returns whether an authentication at this time is recent enough.
     fn accepts_login_at(&self, authenticated_at: WallMs) -> bool {
         !self.was_forced || authenticated_at >= self.received_at
     }
 
-    /// The same request before the password is typed for it, or afterwards.
+    /// Seals the request in its state before (true) or after (false) a forced authentication.
     fn to_forced_flow(&self, context: &RequestContext<'_>, force_authn: bool) -> Option<FlowState> {
         let request = Self {
             force_authn,
@@ -165,7 +168,7 @@ impl ProtocolAdapter for SamlIdp {
 }
 
 impl SamlIdp {
-    /// The service of a request, with its definition and metadata as they are now.
+    /// Resolves the request's SP against its current definition and metadata.
     fn resolve_target(
         &self,
         context: &RequestContext<'_>,
@@ -181,7 +184,7 @@ impl SamlIdp {
         }
         let keys = self.inner.keys.load();
         if keys.signing_key(&sp.settings.signing).is_none() {
-            // Nobody shall type a password for nothing.
+            // Fail before the user enters a password.
             let cause =
                 RefusalDetails::new(RefusalReason::NoSamlResponse, Some(&request.entity_id));
             context.audit_refusal(
@@ -197,7 +200,7 @@ impl SamlIdp {
 }
 
 impl SamlResponder {
-    /// The service, as the login page and the tickets know it.
+    /// Converts the SP into the protocol-independent form that the login page and tickets use.
     pub(crate) fn into_target(self) -> LoginTarget {
         LoginTarget {
             address: self.sp.service_url(&self.request.name_id_format),
@@ -216,7 +219,7 @@ impl ServiceResponder for SamlResponder {
         {
             return self.send_assertion(context, &ticket.authorized);
         }
-        // The address of the page has come to a browser with an older session.
+        // The URL was opened in a browser with an older session.
         match self.request.to_forced_flow(context, true) {
             Some(flow) => context.redirect(&context.login_url(&flow)),
             None => context.error(ErrorPageKind::BadRequest),

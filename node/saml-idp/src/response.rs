@@ -1,4 +1,4 @@
-//! The response to a request for a login: who a user is, or why the service does not learn it.
+//! Builds and sends the response to an authentication request: an assertion, or an error status.
 
 use axum::response::Response;
 use castor_api::decisions::ReleaseDecision;
@@ -28,10 +28,9 @@ use castor_sso::sign_in::request::RequestContext;
 use castor_util::clock;
 use castor_web::pages::ErrorPageKind;
 
-/// How long a service may take to use an assertion.
 const ASSERTION_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 
-/// The answer to one request.
+/// Responds to one authentication request.
 #[derive(Clone, Debug)]
 pub(crate) struct SamlResponder {
     pub(crate) idp: SamlIdp,
@@ -39,22 +38,23 @@ pub(crate) struct SamlResponder {
     pub(crate) request: PendingAuthnRequest,
 }
 
-/// Why there is no response.
+/// Why no assertion can be issued.
 #[derive(Debug, thiserror::Error)]
 enum AssertionError {
-    /// The cluster has no key, or no public address.
+    /// The cluster has no signing key or no public URL.
     #[error("there is no signing key, or http.public_url is not set")]
     NotConfigured,
-    /// The definition makes no name for this user.
+    /// The service definition yields no user name for this user.
     #[error("the user has no user name for this SP")]
     NoUserName,
-    /// The service wants another way of logging in, such as one with a second factor.
+    /// The login does not satisfy the SP's authentication context, for example because it had no
+    /// second factor.
     #[error(
         "the login does not meet the authentication context that the SP requires, because its \
          definition exempts the user from MFA"
     )]
     UnmetAuthnContext,
-    /// Nothing can be encrypted for the service.
+    /// Encryption is required, but the SP has no usable key.
     #[error(
         "the definition or the metadata requires encryption, but the metadata has no encryption \
          key or no allowed algorithm"
@@ -65,7 +65,7 @@ enum AssertionError {
 }
 
 impl SamlResponder {
-    /// What the service learns about a user. `None` if they have no user name there.
+    /// Returns the data to release to the SP, or `None` if the user has no user name for it.
     pub(crate) fn release<'a>(
         &'a self,
         config: &Config,
@@ -75,7 +75,7 @@ impl SamlResponder {
             .release(config, &self.sp, user, Some(&self.request))
     }
 
-    /// Tells the service who logged in.
+    /// Posts the response to the SP, or shows an error page.
     pub(crate) fn send_assertion(
         &self,
         context: &RequestContext<'_>,
@@ -87,10 +87,12 @@ impl SamlResponder {
         }
     }
 
-    /// The response that tells the service who logged in, or that this was not done in the way that it accepts.
+    /// Builds a response with an assertion, or with the status `NoAuthnContext` if the login does
+    /// not satisfy the request.
     ///
     /// # Errors
-    /// There can be no response; the record has the reason.
+    ///
+    /// Returns the error page to show if no response can be built. The cause is audited.
     pub(crate) fn build_response(
         &self,
         context: &RequestContext<'_>,
@@ -130,7 +132,7 @@ impl SamlResponder {
         error_response.flatten().ok_or(kind)
     }
 
-    /// Tells the service that nobody is logged in, since it asked that nobody is bothered.
+    /// Responds to a passive request that would need user interaction.
     pub(crate) fn send_no_passive(&self, context: &RequestContext<'_>) -> Response {
         self.send_error(
             context,
@@ -138,7 +140,7 @@ impl SamlResponder {
         )
     }
 
-    /// Tells the service why its request cannot be served.
+    /// Posts an error status to the SP.
     pub(crate) fn send_error(&self, context: &RequestContext<'_>, status: SamlStatus) -> Response {
         match self.build_error_response(context, status) {
             Some(message) => self.render_post_form(context, message.text()),
@@ -146,7 +148,6 @@ impl SamlResponder {
         }
     }
 
-    /// The response to a request that cannot be served.
     pub(crate) fn build_error_response(
         &self,
         context: &RequestContext<'_>,
@@ -156,7 +157,7 @@ impl SamlResponder {
         let keys = self.idp.inner.keys.load();
         let issuer = SamlIssuer::from_config(&config)?;
         let message = self.new_response(context, &issuer, status);
-        // A service that wants signed responses refuses an unsigned error, too.
+        // An SP that requires signed responses also rejects unsigned errors.
         let result = message.write(ResponseProtection {
             sign_response: keys.signing_key(&self.sp.settings.signing),
             ..ResponseProtection::default()
@@ -168,7 +169,7 @@ impl SamlResponder {
         RefusalDetails::new(reason, Some(&self.request.entity_id))
     }
 
-    /// The page that carries a message to the service.
+    /// Renders the page that posts a message to the SP.
     fn render_post_form(&self, context: &RequestContext<'_>, message: &str) -> Response {
         let relay_state = self.request.relay_state.as_deref();
         let fields =
@@ -218,7 +219,7 @@ impl SamlResponder {
         Ok((message.write(self.protection(credential)?)?, decisions))
     }
 
-    /// What is signed and encrypted: the definition decides, then the metadata.
+    /// Decides what to sign and encrypt. The service definition takes precedence over the metadata.
     fn protection<'a>(
         &'a self,
         credential: &'a SamlCredential,
@@ -297,7 +298,7 @@ impl SamlResponder {
     }
 }
 
-/// A new id for a message.
+/// Generates a random message id.
 pub(crate) fn generate_id(context: &RequestContext<'_>) -> String {
     let random: [u8; 20] = context.sso.rng.bytes();
     let hex: String = random.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -1,4 +1,5 @@
-//! `/idp/profile/SAML2/…/SLO`: a service signs a user out of everything, or answers that it has signed them out.
+//! The single logout endpoints, `/idp/profile/SAML2/…/SLO`. They receive logout requests from SPs,
+//! and responses to our own requests.
 
 use axum::Extension;
 use axum::response::Response;
@@ -35,10 +36,10 @@ use castor_web::form;
 use castor_web::pages::ErrorPageKind;
 use castor_web::paths::{SAML_POST_SLO, SAML_REDIRECT_SLO};
 
-/// The query of a form that Castor's own page has sent again.
+/// Marks a form that Castor's own page has posted again.
 const REPOST_QUERY: &str = "again";
 
-/// Answers `GET …/Redirect/SLO`.
+/// Handles `GET …/Redirect/SLO`.
 pub(crate) async fn redirect(
     Extension(idp): Extension<SamlIdp>,
     received: HttpRequest,
@@ -53,7 +54,7 @@ pub(crate) async fn redirect(
     if query.is_empty()
         || form::find_single(query.as_bytes(), SamlMessageKind::Response.parameter()).is_some()
     {
-        // A service sends the browser back.
+        // An SP returns the browser during front-channel logout.
         let received = binding::redirect::decode(query);
         let succeeded = !received.is_ok_and(|received| is_failure_response(&received));
         return context.continue_logout(succeeded).await;
@@ -67,7 +68,7 @@ pub(crate) async fn redirect(
     }
 }
 
-/// Answers `POST …/POST/SLO`.
+/// Handles `POST …/POST/SLO`.
 pub(crate) async fn post(
     Extension(idp): Extension<SamlIdp>,
     mut received: HttpRequest,
@@ -77,7 +78,7 @@ pub(crate) async fn post(
     let is_repost = received.head.uri.query() == Some(REPOST_QUERY);
     match read_post(&context, body).await {
         Ok(mut received) => {
-            // The signature is inside the message here.
+            // This binding uses only the enveloped signature.
             received.signature = None;
             idp.handle_logout_message(&context, &received, is_repost)
                 .await
@@ -86,24 +87,25 @@ pub(crate) async fn post(
     }
 }
 
-/// Whether a service answers that it did not sign the user out. Nobody checks who wrote the answer: it changes only
-/// what others are told of this logout.
+/// Returns whether an SP reports that its logout failed. The response is not verified, because it
+/// affects only the reported result of this logout.
 fn is_failure_response(received: &RedirectMessage) -> bool {
     let root = parse(&received.message, &XmlLimits::MESSAGE).ok();
     let response = root.and_then(|root| LogoutResponse::parse(&root).ok());
     response.is_some_and(|response| response.failure_reason().is_some())
 }
 
-/// A request to log out.
+/// A validated logout request.
 struct ReceivedLogout {
     sp: SamlSp,
     request: LogoutRequest,
-    /// Whether its service wrote it for certain. Otherwise the user is asked first.
+    /// Whether the signature was verified. If not, the user must confirm the logout.
     is_signed: bool,
 }
 
 impl ReceivedLogout {
-    /// Where the browser ends after the logout: at the service, with the answer if it takes one.
+    /// Returns the browser's destination after the logout: the SP, with a logout response if it
+    /// accepts one.
     fn final_destination(&self, relay_state: Option<&str>) -> Option<LogoutDestination> {
         let (provider, settings) = (&self.sp.metadata, &self.sp.settings);
         if self.sp.logout_response_endpoint().is_some() {
@@ -124,7 +126,7 @@ impl ReceivedLogout {
 }
 
 impl SamlIdp {
-    /// `has_cookies` is false where the browser may have kept them back.
+    /// `has_cookies` is false if the browser may have withheld its cookies.
     async fn handle_logout_message(
         &self,
         context: &RequestContext<'_>,
@@ -138,7 +140,7 @@ impl SamlIdp {
         let mut values = cookies::values(context.headers, cookie_name);
         let has_cookies = has_cookies || values.next().is_some();
         if received.kind == SamlMessageKind::Response {
-            // A service sends the browser back.
+            // An SP returns the browser during front-channel logout.
             return match has_cookies {
                 true => {
                     context
@@ -184,11 +186,12 @@ impl SamlIdp {
                     }
                 }
             }
-            // The session that the service means has ended before, which is what it wants.
+            // The session that the SP refers to has already ended, so the request succeeds.
             SessionLookup::Live(_) | SessionLookup::Idle(_) | SessionLookup::Ended => {
                 LogoutOutcome::default()
             }
-            // A missing member may have it. The tombstone ends it there when the partition heals.
+            // An unreachable node may hold the session. The tombstone ends it there when the
+            // partition heals.
             SessionLookup::NotFound if logout.is_signed => {
                 match context
                     .end_session(&cookie, LogoutInitiator::Browser, None)
@@ -214,7 +217,7 @@ impl SamlIdp {
         response
     }
 
-    /// Checks a request. Anybody can write one without a good signature, and put a link to it into any page.
+    /// Validates a logout request. One without a valid signature may be a forged link on any site.
     fn check_logout_request(
         &self,
         context: &RequestContext<'_>,
@@ -252,8 +255,9 @@ impl SamlIdp {
         })
     }
 
-    /// Whether the service means this session: by its index, and by the name of the user. It may know both from a
-    /// session that this one has replaced. Without an index, the name is enough: the request ends the session of its browser.
+    /// Returns whether the request's session index and `NameID` refer to this session, or to one
+    /// that it replaced. Without an index the `NameID` is enough, and the request ends the session
+    /// of this browser.
     fn matches_session(
         &self,
         context: &RequestContext<'_>,
@@ -282,12 +286,12 @@ impl SamlIdp {
             let (visited, format) = SamlSp::parse_service_url(&visit.url);
             visited == entity_id && matches(&original_session(visit, &key), format)
         };
-        // The session lists only the last services.
+        // The session records only the most recently visited services.
         visited.iter().any(matches_visit) || matches(&key, request.name_id.format.as_deref())
     }
 }
 
-/// Asks the user whether to log out, as the service may want.
+/// Asks the user to confirm an unverified logout request.
 fn render_confirmation(
     context: &RequestContext<'_>,
     logout: &ReceivedLogout,
@@ -299,8 +303,8 @@ fn render_confirmation(
     page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 
-/// Lets a page of Castor send the form again. Browsers may keep cookies back when another site posts a form, or for
-/// a path outside the prefix.
+/// Renders a page that posts the form again from Castor's origin. Browsers may withhold cookies
+/// from a cross-site POST, or from a path outside the prefix.
 fn render_repost_form(context: &RequestContext<'_>, received: &RedirectMessage) -> Response {
     let text = String::from_utf8_lossy(&received.message);
     let relay_state = received.relay_state.as_deref();

@@ -1,7 +1,7 @@
-//! `/idp/profile/SAML2/…/SSO`: takes a request for a login, and goes on with the session or at the login page.
+//! The single sign-on endpoints, `/idp/profile/SAML2/…/SSO`.
 //!
-//! Until a request is [checked](crate::checks), every refusal is a page of Castor: a stranger must not be able to send users
-//! anywhere.
+//! Until a request is [validated](crate::checks), errors are shown on an error page, so that the
+//! endpoints are not open redirectors.
 
 use axum::Extension;
 use axum::response::Response;
@@ -23,7 +23,7 @@ use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form, FormError};
 use castor_web::paths::LOGIN;
 
-/// Answers `GET …/Redirect/SSO`.
+/// Handles `GET …/Redirect/SSO`.
 pub(crate) async fn redirect(
     Extension(idp): Extension<SamlIdp>,
     received: HttpRequest,
@@ -40,7 +40,8 @@ pub(crate) async fn redirect(
     idp.handle_authn_request(&context, &received).await
 }
 
-/// Answers `POST …/POST/SSO` and `POST …/POST-SimpleSign/SSO`. The signature may be inside the message or beside it.
+/// Handles `POST …/POST/SSO` and `POST …/POST-SimpleSign/SSO`. The signature may be enveloped or
+/// detached.
 pub(crate) async fn post(
     Extension(idp): Extension<SamlIdp>,
     mut received: HttpRequest,
@@ -53,7 +54,7 @@ pub(crate) async fn post(
     }
 }
 
-/// Answers `GET …/Unsolicited/SSO`: Castor's side begins, for services that cannot.
+/// Handles `GET …/Unsolicited/SSO`: an IdP-initiated login, for SPs that cannot send a request.
 pub(crate) async fn unsolicited(
     Extension(idp): Extension<SamlIdp>,
     request: HttpRequest,
@@ -82,7 +83,7 @@ pub(crate) async fn unsolicited(
         .await
 }
 
-/// A parameter of a link without the blanks around it.
+/// An empty parameter is treated as absent.
 fn trimmed_param<'a>(query: &'a Form, name: &'static str) -> Result<Option<&'a str>, FormError> {
     Ok(query
         .single(name)?
@@ -90,12 +91,11 @@ fn trimmed_param<'a>(query: &'a Form, name: &'static str) -> Result<Option<&'a s
         .filter(|value| !value.is_empty()))
 }
 
-/// A message that cannot be read, or not be accepted, whoever wrote it.
+/// Builds the error for a message that is invalid, regardless of its sender.
 pub(crate) fn malformed(reason: &dyn std::fmt::Display) -> LoginRefusal {
     LoginRefusal::Malformed(format!("SAML: {reason}"))
 }
 
-/// Refuses a message that cannot be read.
 pub(crate) fn reject_malformed(
     context: &RequestContext<'_>,
     reason: &str,
@@ -108,7 +108,7 @@ pub(crate) fn reject_malformed(
     )
 }
 
-/// The message in a posted form.
+/// Decodes the message in a posted form.
 pub(crate) async fn read_post(
     context: &RequestContext<'_>,
     body: axum::body::Body,
@@ -184,7 +184,7 @@ impl SamlIdp {
         .await
     }
 
-    /// Looks for the metadata of the service that wrote a request, if the cluster has not met it yet.
+    /// Looks up the request's issuer by MDQ, if the cluster has no matching metadata yet.
     pub(crate) async fn fetch_sender_metadata(
         &self,
         context: &RequestContext<'_>,
@@ -203,7 +203,7 @@ impl SamlIdp {
         }
     }
 
-    /// Answers with the session of the browser, or at the login page.
+    /// Uses the browser's SSO session if possible, and otherwise redirects to the login page.
     async fn continue_login(
         &self,
         context: &RequestContext<'_>,
@@ -236,8 +236,8 @@ impl SamlIdp {
                 Err(refusal) => context.refuse_login(&refusal),
             };
         }
-        // Browsers may keep the cookie back when another site posts a form, or for a path outside the prefix. They send it
-        // to the login page.
+        // Browsers may withhold the cookie from a cross-site POST, or from a path outside the
+        // prefix, but they send it to the login page.
         let service = form::encode(flow.service.as_deref().unwrap_or_default());
         let gateway = if passive { "&gateway=true" } else { "" };
         context.redirect(&format!(
@@ -246,7 +246,7 @@ impl SamlIdp {
         ))
     }
 
-    /// A login that a link to Castor begins.
+    /// Validates the parameters of an IdP-initiated login.
     fn check_unsolicited(
         &self,
         context: &RequestContext<'_>,

@@ -1,4 +1,4 @@
-//! The services that speak SAML. What each of them learns, and how it is told, stands in the files of this folder.
+//! Looks up SPs by entity id. Other modules of this crate add methods to the SP type.
 
 use std::ops::Deref;
 
@@ -9,7 +9,7 @@ use crate::SamlIdp;
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::LoginRefusal;
 
-/// A service with its definition and its metadata.
+/// An SP with its service definition and metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct SamlSp(castor_metadata::ResolvedSp);
 
@@ -28,7 +28,7 @@ impl From<castor_metadata::ResolvedSp> for SamlSp {
 }
 
 impl SamlIdp {
-    /// The service with an entity id. A refusal is recorded.
+    /// Finds an SP by entity id, and audits a failure.
     pub(crate) fn find_sp(
         &self,
         context: &RequestContext<'_>,
