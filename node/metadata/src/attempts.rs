@@ -1,4 +1,4 @@
-//! When URLs with metadata were asked last, which of them are on their way, and what went wrong.
+//! Tracks running and past metadata fetches, to space out retries and report failures.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,24 +10,26 @@ use tokio::sync::watch;
 use castor_api::saml::ServiceProviderInfo;
 use castor_services::saml::MetadataSource;
 
-/// How long a URL is left alone after an attempt.
+/// The minimum time between two attempts at one URL.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// How long an attempt is remembered: longer than any pause.
+/// Must be longer than any retry delay.
 const ATTEMPT_RETENTION: Duration = Duration::from_mins(11);
-/// Most questions during a pause about applications that the cluster has not met: anybody can send their names.
+/// The limit per `RETRY_INTERVAL` on MDQ lookups of SPs that the cluster has not cached. Anyone can
+/// trigger such a lookup.
 const MAX_UNCACHED_LOOKUPS: usize = 600;
-/// Most of these questions that have brought nothing, or nothing yet.
+/// How many of those lookups may be unsuccessful or still running.
 const MAX_UNSUCCESSFUL_LOOKUPS: usize = 60;
-/// A source that has failed for so long has more than a hiccup. Of a server that nobody has asked since, nothing is known.
+/// A source that has failed for this long is reported as a problem. A failure that was not retried
+/// for this long is forgotten.
 const PERSISTENT_FAILURE_AFTER: Duration = Duration::from_hours(1);
 
-/// The attempts of this node.
+/// The fetch attempts of this node.
 #[derive(Debug, Default)]
 pub(crate) struct FetchAttempts(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// By URL.
+    /// The last attempt for each URL.
     attempts: HashMap<String, FetchAttempt>,
     /// By source.
     failures: BTreeMap<String, SourceFailure>,
@@ -36,12 +38,11 @@ struct Inner {
 #[derive(Debug)]
 struct FetchAttempt {
     at: Timestamp,
-    /// Counts in place of the usual pause.
+    /// Overrides the schedule's retry interval.
     retry_after: Option<Duration>,
-    /// Whether it was about an application that the cluster had not met.
+    /// Whether this is an MDQ lookup of an SP that the cluster had not cached.
     is_uncached: bool,
     is_unsuccessful: bool,
-    /// Why it has failed.
     failure: Option<String>,
     done: watch::Receiver<()>,
 }
@@ -58,7 +59,7 @@ struct SourceFailure {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MetadataFetchError {
     pub(crate) reason: String,
-    /// Whether a text has come, and cannot be accepted.
+    /// Whether a document was received but failed validation.
     pub(crate) is_rejected: bool,
 }
 
@@ -71,34 +72,34 @@ impl From<String> for MetadataFetchError {
     }
 }
 
-/// What came of an attempt that has not failed.
+/// The result of a fetch that did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FetchOutcome {
     Fetched,
-    /// The server does not have the application, and is not asked again for so long.
+    /// The MDQ server does not know the SP, and is not asked again for this long.
     NotFound(Duration),
 }
 
-/// How soon a node asks a URL that is due.
+/// When this node fetches a URL that is due.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FetchSchedule {
-    /// What it gives other nodes to do so first.
+    /// Gives other nodes time to fetch it first.
     pub(crate) initial_delay: Duration,
-    /// After an attempt of its own.
+    /// The delay after this node's own attempt.
     pub(crate) retry_interval: Duration,
-    /// Whether it is the URL of an application that the cluster has not met.
+    /// Whether the URL is for an SP that the cluster has not cached.
     pub(crate) is_uncached: bool,
 }
 
-/// Whether a URL is to be asked now.
+/// Whether to fetch a URL now.
 #[derive(Debug)]
 pub(crate) enum FetchDecision {
-    /// The attempt runs until this is dropped.
+    /// The attempt is considered running until the sender is dropped.
     Start(watch::Sender<()>),
-    /// Somebody does so at the moment. This closes at the end.
+    /// Another task is fetching the URL. The channel closes when it is done.
     InProgress(watch::Receiver<()>),
     Later,
-    /// Too many strangers have come.
+    /// There were too many lookups of uncached SPs.
     RateLimited,
 }
 
@@ -107,7 +108,7 @@ impl FetchAttempts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether it is the turn of this node to ask a URL that is due.
+    /// Decides whether this node should now fetch a URL that is due, and records the attempt.
     pub(crate) fn begin(
         &self,
         url: &str,
@@ -159,15 +160,15 @@ impl FetchAttempts {
         }
     }
 
-    /// Whether a source has not answered the last time.
+    /// Returns whether the last fetch from a source failed without delivering a document.
     pub(crate) fn is_unreachable(&self, source: &str) -> bool {
         let inner = self.lock();
         let failed = inner.failures.get(source);
         failed.is_some_and(|failed| !failed.error.is_rejected)
     }
 
-    /// Why the last attempt at a URL has failed. During an outage, the limit for strangers keeps most URLs from being asked:
-    /// for these, the last failure of their source stands in.
+    /// Returns why the last attempt at a URL failed. During an outage, the rate limit prevents most
+    /// attempts, so this falls back to the source's last error.
     pub(crate) fn last_error(&self, source: &MetadataSource, url: &str) -> Option<String> {
         let inner = self.lock();
         if let Some(attempt) = inner
@@ -181,7 +182,6 @@ impl FetchAttempts {
         (!failure.is_rejected).then(|| failure.reason.clone())
     }
 
-    /// The URLs that are on their way.
     pub(crate) fn running_urls(&self) -> Vec<String> {
         let inner = self.lock();
         let running = inner
@@ -191,7 +191,7 @@ impl FetchAttempts {
         running.map(|(url, _)| url.clone()).collect()
     }
 
-    /// Remembers how it went.
+    /// Records the result of an attempt.
     pub(crate) fn finish(
         &self,
         (source, url): (String, &str),
@@ -207,7 +207,7 @@ impl FetchAttempts {
                 attempt.retry_after = Some(delay);
             }
         }
-        // An answer about one application says nothing about the refused answer about another.
+        // A result for one SP must not clear the rejection of another SP's metadata.
         let is_other_rejection =
             |failed: &SourceFailure| failed.error.is_rejected && failed.url != url;
         let is_rejected = outcome.as_ref().is_err_and(|failure| failure.is_rejected);
@@ -226,8 +226,9 @@ impl FetchAttempts {
         }
     }
 
-    /// Forgets the failures of sources that nobody uses or asks, and of those that another node has reached since.
-    /// `fetched` says when a source was reached, or nothing if it is not used.
+    /// Forgets the failures of sources that are unused, are no longer queried, or have since been
+    /// fetched by another node. `last_fetch` returns when a source was fetched, or `None` if it is
+    /// unused.
     pub(crate) fn prune_failures(
         &self,
         last_fetch: impl Fn(&str) -> Option<Timestamp>,
@@ -244,7 +245,7 @@ impl FetchAttempts {
         });
     }
 
-    /// The failures, for operators.
+    /// Lists all failures, for operators.
     pub(crate) fn report(&self) -> Vec<ServiceProviderInfo> {
         let inner = self.lock();
         let failures = inner.failures.iter();
@@ -256,7 +257,7 @@ impl FetchAttempts {
         rows.collect()
     }
 
-    /// A line for each failure that will not pass by itself.
+    /// Returns one line for each failure that is unlikely to resolve itself.
     pub(crate) fn problems(&self) -> Vec<String> {
         let inner = self.lock();
         let persistent = inner.failures.iter().filter(|(_, failed)| {
@@ -274,7 +275,7 @@ impl FetchAttempt {
     }
 }
 
-/// A clock that was set back must not stop all attempts.
+/// Uses the absolute difference, so that setting the clock back does not block all attempts.
 fn elapsed(then: Timestamp, now: Timestamp) -> Duration {
     now.duration_since(then).unsigned_abs()
 }

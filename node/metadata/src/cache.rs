@@ -1,8 +1,9 @@
-//! Metadata that one node fetched, as documents of the cluster have it.
+//! Stores fetched metadata as cluster documents.
 //!
-//! One document says what was fetched, and when. The text is in others: compressed, in parts that fit into a document. It is
-//! kept as it was published, so that every node checks its signature itself. Only that of a large federation is too long:
-//! the node that fetched it has checked the signature, and keeps what it says about services.
+//! A header document records what was fetched and when. The text is compressed and split over
+//! further documents. It is stored as published, so that each node verifies the signature itself.
+//! The exception is a large federation: the fetching node verifies the signature, and stores only
+//! an extract with the SPs.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -23,29 +24,28 @@ use serde::{Deserialize, Serialize};
 
 use castor_cluster::documents::{DocumentChange, Precondition, SAML_METADATA};
 
-/// Longest text that is kept as it was published, in bytes. Of a longer one, only an extract is kept: every node has it in
-/// memory.
+/// Larger metadata is stored as an extract, because every node holds it in memory.
 pub(crate) const MAX_VERBATIM_BYTES: usize = 32 << 20;
-/// Longest part, in bytes before base64; the rest of a document is for the other fields.
+/// The size before base64 encoding. It leaves room in the document for the other fields.
 const MAX_PART_BYTES: usize = MAX_VERSION_BYTES / 4 * 3 - 4096;
-/// Of zlib. Higher levels take twice the time, and gain little: most of what remains are keys.
+/// Higher levels take twice the time and gain little, because most of the remaining data is keys.
 const ZLIB_LEVEL: u8 = 3;
-/// The shortest `cacheDuration` that counts, in seconds.
+/// A shorter `cacheDuration` is raised to this.
 const MIN_CACHE_SECS: u64 = 300;
 
-/// What was fetched from one URL.
+/// The header of the metadata that was fetched from one URL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CachedMetadata {
     /// The key of the feed.
     pub(crate) feed: String,
     pub(crate) url: String,
-    /// When the publisher had this text last, in seconds since the Unix epoch.
+    /// When the text was last fetched or revalidated, in seconds since the Unix epoch.
     fetched_s: i64,
     /// The `cacheDuration` of the text, in seconds.
     cache_s: Option<u64>,
     /// Its `validUntil`, in seconds since the Unix epoch.
     until_s: Option<i64>,
-    /// Of the text.
+    /// The digest of the stored text.
     pub(crate) digest: String,
     parts: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -54,7 +54,7 @@ pub(crate) struct CachedMetadata {
     pub(crate) validators: CacheValidators,
 }
 
-/// The headers by which a server tells whether it still has the same text.
+/// The HTTP validators for a conditional request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CacheValidators {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,26 +63,26 @@ pub(crate) struct CacheValidators {
     pub(crate) last_modified: Option<String>,
 }
 
-/// What the cluster knows of a text of which it keeps only an extract.
+/// Describes metadata of which only an extract is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CachedExtract {
-    /// The fingerprint of the certificate that has signed the whole, if it must be signed.
+    /// The fingerprint of the certificate that verified the original, if a signature is required.
     pub(crate) signer: Option<String>,
-    /// When the publisher made it, in seconds since the Unix epoch.
+    /// When the original was published, in seconds since the Unix epoch.
     pub(crate) issued_s: Option<i64>,
-    /// Of the extract, in bytes.
+    /// The size of the extract, in bytes.
     pub(crate) length: usize,
 }
 
-/// What is to be kept of a text that was checked.
+/// Metadata that is validated and ready to store.
 pub(crate) struct ValidatedMetadata {
     pub(crate) compressed: CompressedMetadata,
     pub(crate) validity: MetadataValidity,
-    /// Nothing if it is the text as it was published.
+    /// `None` if the text is stored as published.
     pub(crate) extract: Option<CachedExtract>,
 }
 
-/// A part of the text. Its digest tells whether it belongs to the same text as the others.
+/// One part of the compressed text. `digest` identifies the text that it belongs to.
 #[derive(Serialize, Deserialize)]
 struct MetadataPart {
     digest: String,
@@ -90,12 +90,11 @@ struct MetadataPart {
     data: String,
 }
 
-/// A compressed text.
 pub(crate) struct CompressedMetadata {
     data: Vec<u8>,
-    /// Of the text.
+    /// The digest of the uncompressed text.
     digest: String,
-    /// Of the text, in bytes.
+    /// The uncompressed size, in bytes.
     pub(crate) length: usize,
 }
 
@@ -109,7 +108,7 @@ impl CompressedMetadata {
     }
 }
 
-/// Compresses a text that comes in parts, and is never in memory as a whole.
+/// Compresses a text incrementally, so that it is never in memory as a whole.
 pub(crate) struct MetadataCompressor {
     compressor: CompressorOxide,
     hasher: blake3::Hasher,
@@ -162,11 +161,11 @@ fn short_digest(text: &[u8]) -> String {
     truncate_hash(blake3::hash(text))
 }
 
-/// What the documents are to say, by their keys.
+/// The key and content of each document to write.
 pub(crate) type DocumentContents = Vec<(String, String)>;
 
 impl CachedMetadata {
-    /// Packs a text that was fetched at this moment.
+    /// Builds the header and the documents for metadata that was just fetched.
     pub(crate) fn build(
         (feed, url): (String, &str),
         validated: ValidatedMetadata,
@@ -195,7 +194,7 @@ impl CachedMetadata {
         let texts = data.map(|part| serde_json::to_string(&part).unwrap_or_default());
         let mut contents: DocumentContents =
             (0..).map(|part| cached.part_key(part)).zip(texts).collect();
-        // Nodes get the documents in this order, so the text is there when the copy counts.
+        // Documents are replicated in this order, so the parts arrive before the header.
         contents.push((
             cached.key(),
             serde_json::to_string(&cached).unwrap_or_default(),
@@ -203,7 +202,7 @@ impl CachedMetadata {
         (cached, contents)
     }
 
-    /// The change that says that the publisher still has this text.
+    /// Returns the change that updates the fetch time after a `304 Not Modified`.
     pub(crate) fn mark_revalidated(mut self, now: Timestamp) -> DocumentChange {
         self.fetched_s = now.as_second();
         DocumentChange {
@@ -213,7 +212,7 @@ impl CachedMetadata {
         }
     }
 
-    /// The document of what a URL has.
+    /// Returns the key of the header document for a URL.
     fn key_for(feed: &str, url: &str) -> String {
         short_digest(format!("{feed}\n{url}").as_bytes())
     }
@@ -226,7 +225,7 @@ impl CachedMetadata {
         format!("{}-{part}", self.key())
     }
 
-    /// The changes after which there is nothing of this URL but `contents`.
+    /// Returns the changes that write `contents` and delete all other documents of this URL.
     pub(crate) fn replacement_changes(
         &self,
         contents: DocumentContents,
@@ -256,25 +255,25 @@ impl CachedMetadata {
         serde_json::from_str(version.content()?).ok()
     }
 
-    /// The copy of a URL, without its text.
+    /// Returns the header for a URL.
     pub(crate) fn find(feed: &str, url: &str, versions: &VersionSet) -> Option<Self> {
         let id = DocumentId::new(SAML_METADATA, Self::key_for(feed, url));
         Self::from_document(versions.latest(&id)?)
     }
 
-    /// All copies, without their texts.
+    /// Returns the headers of all cached metadata.
     pub(crate) fn list(versions: &VersionSet) -> Vec<Self> {
         let documents = versions.by_kind(SAML_METADATA);
         let entries = documents.filter(|version| !version.id().key.contains('-'));
         entries.filter_map(Self::from_document).collect()
     }
 
-    /// Whether fetching it is much work for the publisher.
+    /// Returns whether a download is expensive for the publisher.
     pub(crate) fn is_large(&self) -> bool {
         self.parts > 1 || self.extract.is_some()
     }
 
-    /// The compressed text; `None` while a part of it is missing, or still that of another text.
+    /// Returns `None` while a part is missing, or still belongs to another text.
     pub(crate) fn load_compressed(&self, versions: &SharedVersions) -> Option<Vec<u8>> {
         let stored = versions.read();
         let part = |part| {
@@ -294,12 +293,12 @@ impl CachedMetadata {
         Some(compressed)
     }
 
-    /// The text, if it is all there.
+    /// Returns the decompressed text, if it is complete.
     pub(crate) fn load_text(&self, versions: &SharedVersions) -> Option<Vec<u8>> {
         let compressed = self.load_compressed(versions)?;
         let text = match &self.extract {
             None => decompress_to_vec_with_limit(&compressed, MAX_VERBATIM_BYTES).ok()?,
-            // The other way takes up to three times the memory.
+            // Preallocate, because a growing vector takes up to three times the memory.
             Some(extract) => {
                 let mut text = vec![0; extract.length.min(MAX_METADATA_BYTES)];
                 let compressed = std::iter::once(&*compressed);
@@ -310,12 +309,11 @@ impl CachedMetadata {
         (short_digest(&text) == self.digest).then_some(text)
     }
 
-    /// When the publisher had this text last.
     pub(crate) fn fetched_at(&self) -> Timestamp {
         Timestamp::from_second(self.fetched_s).unwrap_or_default()
     }
 
-    /// What tells whether another text is older, for a copy with an extract.
+    /// Returns the version of an extract, for rollback protection.
     pub(crate) fn version(&self, extract: &CachedExtract) -> MetadataVersion {
         let time = |at: Option<i64>| at.and_then(|at| Timestamp::from_second(at).ok());
         MetadataVersion {
@@ -325,17 +323,16 @@ impl CachedMetadata {
         }
     }
 
-    /// Whether its time is over.
     pub(crate) fn is_expired(&self, now: Timestamp) -> bool {
         self.until_s.is_some_and(|until| until <= now.as_second())
     }
 
-    /// Whether it is at least so old.
     pub(crate) fn is_older_than(&self, age: Duration, now: Timestamp) -> bool {
         now.duration_since(self.fetched_at()).unsigned_abs() >= age
     }
 
-    /// Whether the publisher is to be asked again: after `refresh`, or sooner if it says so.
+    /// Returns whether to fetch again: after `refresh`, or after the `cacheDuration` if that is
+    /// shorter.
     pub(crate) fn is_due(&self, refresh: Duration, now: Timestamp) -> bool {
         let cache = self
             .cache_s
@@ -343,7 +340,7 @@ impl CachedMetadata {
         self.is_older_than(cache.unwrap_or(refresh).min(refresh), now)
     }
 
-    /// Leaves the `most` copies that were fetched last, and returns the others.
+    /// Returns all entries except the `capacity` most recently fetched.
     pub(crate) fn select_evictions(capacity: usize, mut entries: Vec<Self>) -> Vec<Self> {
         entries.sort_by_key(|cached| Reverse(cached.fetched_s));
         entries.split_off(capacity.min(entries.len()))
@@ -359,7 +356,6 @@ mod tests {
 
     const URL: &str = "https://federation.example.org/all.xml";
 
-    /// A text that does not shrink.
     fn incompressible(length: usize) -> Vec<u8> {
         let mut text = vec![0; length];
         blake3::Hasher::new().finalize_xof().fill(&mut text);

@@ -1,4 +1,5 @@
-//! Applications that have two definitions, because the cluster was divided when they were made: the older one counts.
+//! Detects SPs with several definitions, which can be created on different sides of a partition.
+//! The oldest takes precedence.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +11,17 @@ use castor_services::RegisteredService;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::registry::RegistrySnapshot;
 
-/// A definition that the cluster keeps.
+/// A service definition that is stored in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DefinitionRef {
-    /// When its first version was made, in milliseconds since the Unix epoch.
+    /// The time of its first version, in milliseconds since the Unix epoch.
     created_ms: u64,
     id: i64,
     name: String,
 }
 
-/// The definitions of each application that has several of the same `evaluationOrder`, the oldest first.
+/// For each SP that has several definitions with the same `evaluationOrder`, those definitions,
+/// oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct DuplicateDefinitions(BTreeMap<String, Vec<DefinitionRef>>);
 
@@ -27,7 +29,7 @@ impl DuplicateDefinitions {
     pub(crate) fn find(services: &RegistrySnapshot, versions: &VersionSet) -> Self {
         let mut by_entity: BTreeMap<String, Vec<&RegisteredService>> = BTreeMap::new();
         for service in services.iter() {
-            // The order of files is that of their author.
+            // Definitions in files keep the order that their author gave them.
             if let Some(single) = ServiceIdentity::from_service(service)
                 && services.source_file(service.id).is_none()
             {
@@ -55,13 +57,13 @@ impl DuplicateDefinitions {
         Self(duplicates.collect())
     }
 
-    /// The definition that counts for an application with several.
+    /// Returns the id of the definition to use, if the SP has duplicates.
     pub(crate) fn oldest(&self, entity_id: &str) -> Option<i64> {
         let duplicates = self.0.get(entity_id)?;
         duplicates.first().map(|oldest| oldest.id)
     }
 
-    /// What is wrong, for operators.
+    /// Lists the duplicates, for operators.
     pub(crate) fn report(&self) -> Vec<ServiceProviderInfo> {
         let rows = self.0.iter().filter_map(|(entity_id, duplicates)| {
             let (oldest, others) = duplicates.split_first()?;

@@ -1,7 +1,7 @@
-//! How a service is kept in memory.
+//! The in-memory representation of SPs.
 //!
-//! A federation has thousands of services, and people use few of them. So those of a long text are kept as compressed XML,
-//! some dozens in a block, and read again when somebody comes from one.
+//! A federation has thousands of SPs, of which few are used. The SPs of a large document are
+//! therefore kept as compressed XML, a few dozen per block, and parsed again on demand.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,17 +14,16 @@ use castor_saml::metadata::{
 use castor_saml::xml::{Element, canonicalize};
 use jiff::Timestamp;
 
-/// From this length on, in bytes, a block ends with the next service.
+/// Once a block reaches this size, it ends after the current SP.
 const BLOCK_BYTES: usize = 128 << 10;
-/// Of zstd.
 const ZSTD_LEVEL: i32 = 1;
-/// Most services of one text that are also kept as they were read.
+/// How many SPs of one document are also cached in parsed form.
 const CACHE_SLOTS: usize = 256;
 
-/// Services by their entity id, or why one cannot be used.
+/// Maps an entity id to the SP, or to the reason why it is unusable.
 pub(crate) type SpEntities = BTreeMap<String, Result<SpEntity, MetadataError>>;
 
-/// A service that was accepted; cheap to clone.
+/// A validated SP. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) enum SpEntity {
     Parsed(Arc<ServiceProvider>),
@@ -32,7 +31,6 @@ pub(crate) enum SpEntity {
 }
 
 impl SpEntity {
-    /// When its metadata ends.
     pub(crate) fn valid_until(&self) -> Option<Timestamp> {
         match self {
             Self::Parsed(provider) => provider.validity.valid_until,
@@ -40,7 +38,7 @@ impl SpEntity {
         }
     }
 
-    /// What its metadata says about encryption. Reads no text.
+    /// Does not decompress anything.
     pub(crate) fn encryption_support(&self) -> Option<EncryptionSupport> {
         match self {
             Self::Parsed(provider) => Some(provider.encryption_support()),
@@ -51,7 +49,7 @@ impl SpEntity {
     pub(crate) fn provider(&self) -> Result<Arc<ServiceProvider>, MetadataError> {
         match self {
             Self::Parsed(provider) => Ok(Arc::clone(provider)),
-            // What was read once can be read again, unless memory is short.
+            // The text was parsed before, so this fails only for lack of memory.
             Self::Compressed(blocks, index) => {
                 blocks.provider(*index).ok_or(MetadataError::UnexpectedRoot)
             }
@@ -59,23 +57,23 @@ impl SpEntity {
     }
 }
 
-/// The services of one text.
+/// The SPs of one document.
 pub(crate) struct CompressedSps {
-    /// Each with its length before compression.
+    /// Each block with its uncompressed size.
     blocks: Vec<(Box<[u8]>, usize)>,
     spans: Vec<EntitySpan>,
-    /// A service can be at one place here, which it shares with others. With its number.
+    /// A direct-mapped cache of parsed SPs, each with its index.
     cache: Vec<ArcSwapOption<(usize, Arc<ServiceProvider>)>>,
 }
 
-/// Where the text of a service is, and what this text alone does not say.
+/// The location of an SP's XML, and the properties that it inherits.
 struct EntitySpan {
     block: usize,
     range: Range<usize>,
     validity: MetadataValidity,
     registrar: Option<String>,
     group_attributes: Vec<Arc<EntityAttributes>>,
-    /// For the list of all services, which must not read each of them again.
+    /// Stored here so that listing all SPs need not parse them.
     encryption: EncryptionSupport,
 }
 
@@ -109,7 +107,7 @@ impl std::fmt::Debug for CompressedSps {
     }
 }
 
-/// Makes [`CompressedSps`] while a text is read.
+/// Collects SPs while a document is parsed.
 #[derive(Default)]
 pub(crate) struct CompressedSpsBuilder {
     buffer: String,
@@ -118,7 +116,7 @@ pub(crate) struct CompressedSpsBuilder {
 }
 
 impl CompressedSpsBuilder {
-    /// Returns the number of the service.
+    /// Returns the index of the SP.
     pub(crate) fn add(&mut self, service: ServiceProvider, element: &Element) -> usize {
         let start = self.buffer.len();
         self.buffer.push_str(&canonicalize(element, &[], None));
@@ -148,7 +146,7 @@ impl CompressedSpsBuilder {
 
     fn flush_block(&mut self) {
         let block = zstd::bulk::compress(self.buffer.as_bytes(), ZSTD_LEVEL).unwrap_or_default();
-        // A copy, because the allocator keeps most of a vector that shrinks.
+        // Copy the block, because the allocator releases little of a vector that shrinks.
         self.blocks.push((Box::from(&*block), self.buffer.len()));
         self.buffer.clear();
     }

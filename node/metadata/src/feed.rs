@@ -1,4 +1,4 @@
-//! One source of metadata, under the conditions of a definition.
+//! A metadata source, together with the trust settings of a service definition.
 
 use std::collections::HashMap;
 use std::panic::resume_unwind;
@@ -28,10 +28,10 @@ use super::state::FeedState;
 use castor_services::ServiceRegistry;
 use castor_services::saml::{MetadataSignature, MetadataSource, SpSettings};
 
-/// Stands in the URL of a server that is asked by the digest of an entity id.
+/// In an MDQ URL template, stands for the SHA-1 hash of the entity id.
 const SHA1_PLACEHOLDER: &str = "{sha1}{0}";
 
-/// The URL at which an MDQ server has an entity. `template` has `{0}` for its id.
+/// Returns the MDQ URL of an entity. In `template`, `{0}` stands for the entity id.
 pub fn mdq_url(template: &str, entity_id: &str) -> String {
     if template.contains(SHA1_PLACEHOLDER) {
         let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, entity_id.as_bytes());
@@ -42,7 +42,7 @@ pub fn mdq_url(template: &str, entity_id: &str) -> String {
     template.replace("{0}", &id)
 }
 
-/// A source, and what makes its metadata acceptable. Definitions that agree in both share what was read.
+/// A source with its trust settings. Definitions with equal feeds share the loaded metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MetadataFeed {
     pub(crate) source: MetadataSource,
@@ -51,7 +51,7 @@ pub(crate) struct MetadataFeed {
 }
 
 impl MetadataFeed {
-    /// The sources of a definition, in its order.
+    /// Returns the feeds of a definition, in order.
     pub(crate) fn from_settings(settings: &SpSettings) -> Vec<Self> {
         let metadata = &settings.metadata;
         let feeds = metadata.sources.iter().map(|source| Self {
@@ -62,7 +62,8 @@ impl MetadataFeed {
         feeds.collect()
     }
 
-    /// Its name among the documents. Feeds under other conditions never replace each other's copies.
+    /// Identifies the feed in the cache. Feeds with different trust settings never overwrite each
+    /// other's entries.
     pub(crate) fn key(&self) -> String {
         let signer = self.signature.as_ref();
         let signer = signer.map(|signature| signature.certificate.display().to_string());
@@ -74,7 +75,7 @@ impl MetadataFeed {
             .join("\n")
     }
 
-    /// The URL that has an application.
+    /// Returns the URL that serves an SP's metadata.
     pub(crate) fn url_for(&self, entity_id: &str) -> Option<String> {
         match &self.source {
             MetadataSource::Url(url) => Some(url.clone()),
@@ -83,7 +84,7 @@ impl MetadataFeed {
         }
     }
 
-    /// Whether somebody has given the metadata by hand. Nobody renews it, so it counts after its end, too.
+    /// Local metadata without trust settings is never renewed, so it stays in use after it expires.
     pub(crate) fn ignores_expiry(&self) -> bool {
         let has_conditions = self.signature.is_some() || self.max_validity_s.is_some();
         let is_local = matches!(
@@ -93,7 +94,7 @@ impl MetadataFeed {
         is_local && !has_conditions
     }
 
-    /// One of its entities, or why nobody can sign in there.
+    /// Returns the entity, unless it is invalid or has expired.
     pub(crate) fn check_usable<'a>(
         &self,
         entity: &'a Result<SpEntity, MetadataError>,
@@ -106,12 +107,11 @@ impl MetadataFeed {
         }
     }
 
-    /// Whether it is a server that is asked for single applications.
     pub(crate) fn is_mdq(&self) -> bool {
         matches!(self.source, MetadataSource::Query(_))
     }
 
-    /// What the cluster has fetched.
+    /// Returns the cluster's cache entries for this feed.
     pub(crate) fn cached_entries(&self, versions: &VersionSet) -> Vec<CachedMetadata> {
         let key = self.key();
         if let MetadataSource::Url(url) = &self.source {
@@ -126,7 +126,7 @@ impl MetadataFeed {
 }
 
 impl MetadataFeed {
-    /// The sources of all definitions, and how often each is to be read.
+    /// Returns the feeds of all definitions, each with its shortest refresh interval.
     pub(crate) fn refresh_intervals(services: &ServiceRegistry) -> HashMap<Self, Duration> {
         let mut feeds = HashMap::new();
         for service in services.snapshot().iter() {
@@ -141,7 +141,7 @@ impl MetadataFeed {
         feeds
     }
 
-    /// Checks metadata, and returns the wanted entities. The text may be an extract.
+    /// Validates metadata, which may be an extract, and returns the entities that pass the filter.
     pub(crate) fn load_entities(
         &self,
         text: &[u8],
@@ -167,7 +167,8 @@ impl MetadataFeed {
         entities.map_err(|error: MetadataError| error.to_string())
     }
 
-    /// Reads the metadata of a definition. Its text is a part of the feed, so it is read once.
+    /// Loads metadata that is embedded in a definition. The text is part of the feed's identity, so
+    /// it is parsed only once.
     pub(crate) fn load_uploaded(
         &self,
         text: &str,
@@ -192,7 +193,8 @@ impl MetadataFeed {
         }
     }
 
-    /// What a copy says about its age. One that has ended, or is signed with a replaced key, has nothing to say.
+    /// Returns the version of a cache entry, or `None` if it has expired or its signing key was
+    /// replaced.
     pub(crate) fn cached_version(
         &self,
         cached: &CachedMetadata,
@@ -208,8 +210,8 @@ impl MetadataFeed {
         Some(parsed.ok()?.version)
     }
 
-    /// Whether metadata from this URL is good, and not older than the `last`. Returns what to keep of it, or
-    /// nothing if it is an answer without the service that was asked for.
+    /// Validates fetched metadata, which must not be older than `previous`, and prepares it for
+    /// storage. Returns `None` for an MDQ response without the requested SP.
     pub(crate) fn validate(
         &self,
         (url, text): (&str, &[u8]),
@@ -235,7 +237,7 @@ impl MetadataFeed {
         }
         let is_requested = |id: &str| self.is_mdq() && self.url_for(id).as_deref() == Some(url);
         let metadata = self.parse(text, previous, now, is_requested)?;
-        // Anybody can send the name of an identity provider.
+        // Anyone can trigger a lookup with the entity id of an IdP.
         let is_service =
             |entity: &Result<_, _>| !matches!(entity, Err(MetadataError::NotServiceProvider));
         if self.is_mdq() && !metadata.entities.values().any(is_service) {
@@ -252,7 +254,7 @@ impl MetadataFeed {
         }))
     }
 
-    /// The certificates of those who may sign, if somebody must.
+    /// Loads the trusted certificates. Returns `None` if no signature is required.
     pub(crate) fn load_signers(&self) -> Result<Option<Vec<Certificate>>, String> {
         let certificates = self.signature.as_ref().map(|signature| {
             let path = &signature.certificate;
@@ -264,7 +266,8 @@ impl MetadataFeed {
         certificates.transpose()
     }
 
-    /// Those who must have signed a text. Of an extract, the node that made it has verified the signature.
+    /// Returns the certificates to verify a text with. An extract was verified by the node that
+    /// made it, so only its signer is checked.
     fn required_signers(
         &self,
         extract: Option<&CachedExtract>,
@@ -315,19 +318,20 @@ impl MetadataFeed {
     }
 }
 
-/// Nice value while a long text is read.
+/// The nice value of the thread that processes large metadata.
 const BACKGROUND_NICE: i32 = 10;
-/// From this length on, in bytes, metadata waits for requests, and its services are kept compressed.
+/// From this size on, metadata is processed at low priority, and its SPs are kept compressed.
 pub(crate) const LARGE_METADATA_BYTES: usize = 1 << 20;
 
-/// Works on a text of this length. If it is long, requests get the processor first.
+/// Runs `work` on metadata of this length, at a lower priority than requests if it is large.
 pub(crate) fn run_deprioritized<T: Send>(length: usize, work: impl FnOnce() -> T + Send) -> T {
     if length < LARGE_METADATA_BYTES {
         return work();
     }
     std::thread::scope(|scope| {
         let worker = scope.spawn(|| {
-            // On Linux each thread has its own nice value, and cannot lower it again. So this one ends with its work.
+            // On Linux the nice value is per thread and cannot be lowered again, so use a temporary
+            // thread.
             if let Err(error) = setpriority_process(None, BACKGROUND_NICE) {
                 tracing::debug!(%error, "metadata is read at normal priority");
             }

@@ -1,4 +1,4 @@
-//! Reads metadata from files: a file, or all of a folder.
+//! Loads metadata from a file, or from all XML files in a directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,12 +13,12 @@ use super::feed::{LARGE_METADATA_BYTES, MetadataFeed};
 use super::state::FeedState;
 use castor_util::files::read_up_to;
 
-/// Most files of a folder.
+/// The limit per directory.
 const MAX_FILES: usize = 10_000;
-/// How long a long file with a problem is left alone if it does not change: reading it takes seconds.
+/// The delay before a large, unchanged file with an error is read again. Parsing it takes seconds.
 const RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(5);
 
-/// Reads a path again if something there has changed.
+/// Reloads a path if its files have changed.
 pub(crate) fn reload(
     feed: &MetadataFeed,
     path: &Path,
@@ -44,7 +44,7 @@ pub(crate) fn reload(
         Vec::new()
     });
     for file in files {
-        // The reader says what to do about a longer file.
+        // The parser reports an oversized file, with a remedy.
         let text = read_up_to(&file, MAX_METADATA_BYTES as u64).map_err(|error| error.to_string());
         if text
             .as_ref()
@@ -56,7 +56,7 @@ pub(crate) fn reload(
         match result {
             Ok(loaded) => {
                 for (id, provider) in loaded {
-                    // As for two in one file: nobody can tell which one is right.
+                    // Reject both, as for duplicates within one file.
                     entities
                         .entry(id)
                         .and_modify(|existing| *existing = Err(MetadataError::DuplicateEntity))
@@ -66,7 +66,7 @@ pub(crate) fn reload(
             Err(error) => state.problem = Some(format!("{}: {error}", file.display())),
         }
     }
-    // What could be read before goes on: a file may be half written at this moment.
+    // Keep the previously loaded entities, because a file may be only partly written.
     if state.problem.is_some()
         && let Some(previous) = previous
     {
@@ -103,7 +103,7 @@ fn list_files(path: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(files)
 }
 
-/// Names, lengths and times of change.
+/// Concatenates the names, sizes and modification times.
 fn fingerprint_files(files: &[PathBuf]) -> String {
     let describe = |file: &PathBuf| {
         let stat = fs::metadata(file).ok()?;

@@ -1,8 +1,8 @@
-//! The applications that speak SAML: their definitions, and the metadata that they publish.
+//! Resolves SAML SPs to their service definition and metadata.
 //!
-//! Metadata stands in the definition, or comes from files, which every node reads itself, or from the network. What one node
-//! fetches there, it checks and stores as documents of the cluster. So all nodes know the same, a restart loses nothing, and
-//! the last good copy counts until it ends.
+//! Metadata is embedded in a definition, read from files by each node, or fetched from the network.
+//! The node that fetches it validates it and stores it as cluster documents. All nodes therefore
+//! have the same metadata, it survives restarts, and the last valid copy is used until it expires.
 
 mod attempts;
 mod cache;
@@ -39,23 +39,23 @@ pub use feed::mdq_url;
 pub use network::MetadataFetcher;
 use state::{FeedState, LoadConditions};
 
-/// An entity id that only a definition for all services covers.
+/// An entity id that only a catch-all definition matches.
 const PROBE_ENTITY_ID: &str = "https://sp.invalid/sp";
 
-/// An application that speaks SAML.
+/// An SP with its service definition and metadata.
 #[derive(Clone, Debug)]
 pub struct ResolvedSp {
     pub service: Arc<RegisteredService>,
     pub settings: Arc<SpSettings>,
     pub metadata: Arc<ServiceProvider>,
-    /// Whether the signature of this metadata was checked with a certificate that the definition names. Otherwise the
-    /// application itself may have written what it says, such as its categories and its registrar.
+    /// Whether the metadata's signature was verified with a certificate from the definition. If
+    /// not, values such as its categories and registrar may be self-asserted.
     pub is_verified: bool,
-    /// When its server gave this metadata last; `None` for that of a file or a definition.
+    /// When the metadata was last fetched. `None` if it comes from a file or the definition.
     pub fetched_at: Option<Timestamp>,
 }
 
-/// The metadata that this node knows; cheap to clone.
+/// The SP metadata that this node has loaded. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MetadataResolver(Arc<Inner>);
 
@@ -65,18 +65,19 @@ struct Inner {
     duplicates: ArcSwap<DuplicateDefinitions>,
     network: Option<MetadataFetcher>,
     attempts: FetchAttempts,
-    /// Limits the URLs that are followed at the same time.
+    /// Limits the number of concurrent downloads.
     downloads: Semaphore,
     query_lane: LaneState,
     bulk_lane: LaneState,
 }
 
-/// Feeds that are read together. The answer about one application must not wait until a federation is read.
+/// A group of feeds that are reloaded together. There are two, so that an MDQ result need not wait
+/// while a federation is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReloadLane {
-    /// Servers that are asked for single applications.
+    /// MDQ servers.
     Query,
-    /// All others.
+    /// All other sources.
     Bulk,
 }
 
@@ -90,9 +91,9 @@ impl ReloadLane {
 
 #[derive(Debug, Default)]
 struct LaneState {
-    /// Held while somebody reads metadata.
+    /// Held during a reload.
     reload_lock: Mutex<()>,
-    /// The state of the documents that was read last, to its end.
+    /// The version of the cluster documents at the last completed reload.
     loaded_version: Mutex<Option<u128>>,
 }
 
@@ -104,13 +105,13 @@ impl LaneState {
     }
 }
 
-/// Why an application cannot be served.
+/// Why an SP cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpLookupError {
-    /// No definition covers it.
+    /// No service definition matches the entity id.
     #[error("no service definition matches")]
     NoDefinition,
-    /// The metadata of its definition does not contain it.
+    /// The definition's metadata does not contain the entity.
     #[error("the metadata of its definition does not have this entity id")]
     NotInMetadata,
     /// The node has just started, or the definition is new.
@@ -119,19 +120,20 @@ pub enum SpLookupError {
     /// The metadata cannot be used.
     #[error("{0}")]
     InvalidMetadata(String),
-    /// The copy is old, and its server may have a newer one.
+    /// The cached metadata is due for a refresh.
     #[error("its cached metadata is stale and must be fetched again")]
     Stale,
-    /// There is no valid copy, and the query server gave none. A later login may work.
+    /// There is no valid cached metadata, and the MDQ lookup failed. A later login may succeed.
     #[error("the metadata query server {server} failed: {reason}")]
     Unavailable { server: String, reason: String },
 }
 
 impl SpLookupError {
-    /// Whether the next definition is tried after this result of `service`.
+    /// Returns whether to try the next definition after this error from `service`.
     ///
-    /// *Security*: a definition for certain services may have stricter rules than the next one, so these services stay
-    /// closed while its metadata is broken. That of a federation covers the services of all other federations, too.
+    /// *Security*: a definition for specific SPs may be stricter than the next one, so those SPs
+    /// are denied while its metadata is broken. A federation's catch-all definition allows the
+    /// fallback, because it also matches the SPs of all other federations.
     pub fn allows_fallback(&self, service: &RegisteredService) -> bool {
         match self {
             Self::NotInMetadata => true,
@@ -142,7 +144,7 @@ impl SpLookupError {
         }
     }
 
-    /// Of two reasons, the one that explains more.
+    /// Returns the more informative of two errors.
     fn most_specific(self, other: Self) -> Self {
         let weight = |error: &Self| match error {
             Self::NoDefinition => 0,
@@ -158,7 +160,7 @@ impl SpLookupError {
     }
 }
 
-/// The definitions for an entity id, in the order in which they count.
+/// Returns the definitions that match an entity id, in order of precedence.
 pub(crate) fn matching_definitions(
     services: &ServiceRegistry,
     entity_id: &str,
@@ -178,7 +180,7 @@ impl Default for MetadataResolver {
 }
 
 impl MetadataResolver {
-    /// Metadata that can also come from the network.
+    /// Creates a resolver. Without `network`, only local metadata is available.
     pub fn new(network: Option<MetadataFetcher>) -> Self {
         let inner = Arc::new(Inner {
             feeds: ArcSwap::default(),
@@ -195,7 +197,7 @@ impl MetadataResolver {
         Self(inner)
     }
 
-    /// Reads again what has changed: definitions, files, and what the cluster keeps. Blocking.
+    /// Reloads changed definitions, files and cluster documents. Blocking.
     pub fn refresh(&self, services: &ServiceRegistry, now: Timestamp) {
         for lane in ReloadLane::ALL {
             let _guard = self.lane_state(lane).reload_lock.lock();
@@ -203,18 +205,17 @@ impl MetadataResolver {
         }
     }
 
-    /// The documents of the cluster, where they are kept.
+    /// Returns the cluster's document store, if there is one.
     pub fn documents(&self) -> Option<&Documents> {
         Some(&self.0.network.as_ref()?.documents)
     }
 
-    /// Which state of them is the latest.
     fn documents_version(&self) -> Option<u128> {
         Some(*self.documents()?.subscribe().borrow())
     }
 
-    /// Reads metadata again if documents have come since, or waits for somebody who does. The node that sent a person here
-    /// may have fetched it a moment ago.
+    /// Reloads the metadata if the cluster documents have changed, or waits for a reload in
+    /// progress. The node that handled the user's previous request may have just fetched it.
     pub fn catch_up(&self, services: &ServiceRegistry, now: Timestamp) {
         for lane in ReloadLane::ALL {
             self.catch_up_lane(lane, services, now);
@@ -241,7 +242,8 @@ impl MetadataResolver {
         }
     }
 
-    /// Only for those whose turn it is in the lane: an older state must not replace a newer one.
+    /// The caller must hold the lane's `reload_lock`, so that an older state cannot replace a newer
+    /// one.
     fn reload_lane(&self, lane: ReloadLane, services: &ServiceRegistry, now: Timestamp) {
         let (documents, latest) = (self.documents(), self.documents_version());
         let snapshot = services.snapshot();
@@ -309,21 +311,22 @@ impl MetadataResolver {
         *self.lane_state(lane).loaded_version() = latest;
     }
 
-    /// Whether a definition names a server that can be asked for single applications.
+    /// Returns whether any definition uses an MDQ server.
     pub fn has_mdq_source(&self) -> bool {
         let states = self.0.feeds.load();
         let mut feeds = states.keys();
         feeds.any(|feed| matches!(feed.source, MetadataSource::Query(_)))
     }
 
-    /// Whether this node cannot use what the cluster has fetched, for example because the publisher signs with another key.
+    /// Returns whether this node cannot use the cluster's cached copy, for example because the
+    /// publisher signs with another key.
     fn needs_refetch(&self, feed: &MetadataFeed, url: &str) -> bool {
         let states = self.0.feeds.load();
         let entry = states.get(feed).and_then(|state| state.entries.get(url));
         entry.is_some_and(|entry| !entry.is_current)
     }
 
-    /// An application by its entity id, unless a server has to be asked about it first.
+    /// Resolves an SP by entity id, but fails if its MDQ result is due for a refresh.
     pub fn resolve_fresh(
         &self,
         services: &ServiceRegistry,
@@ -338,7 +341,7 @@ impl MetadataResolver {
         Ok(sp)
     }
 
-    /// Whether a server for single applications is to be asked about this one again.
+    /// Returns whether this SP must be looked up again at an MDQ server.
     fn is_stale(&self, feed: &MetadataFeed, sp: &ResolvedSp, now: Timestamp) -> bool {
         let refresh = Duration::from_secs(sp.settings.metadata.refresh_secs.into());
         let states = self.0.feeds.load();
@@ -347,7 +350,7 @@ impl MetadataResolver {
         cached.is_some_and(|cached| cached.is_due(refresh, now))
     }
 
-    /// An application by its entity id, with the last good copy of its metadata.
+    /// Resolves an SP by entity id, using the last valid copy of its metadata.
     pub fn resolve(
         &self,
         services: &ServiceRegistry,
@@ -362,7 +365,7 @@ impl MetadataResolver {
             .chain(matching_definitions(services, entity_id))
         {
             match self.resolve_in(&service, entity_id, now) {
-                // Another definition may be for the same entity ids and other metadata.
+                // Another definition may match the same entity id and have other metadata.
                 Err(error) if error.allows_fallback(&service) => {
                     best_error = best_error.most_specific(error)
                 }
@@ -372,7 +375,7 @@ impl MetadataResolver {
         Err(best_error)
     }
 
-    /// An application whose definition is known.
+    /// Resolves an SP in the metadata of one definition.
     pub fn resolve_in(
         &self,
         service: &Arc<RegisteredService>,
@@ -409,7 +412,7 @@ impl MetadataResolver {
         Err(best_error)
     }
 
-    /// Why a query server gave no answer about a service; `None` if it did, and for other sources.
+    /// Returns the error if the feed is an MDQ server and its lookup of this SP failed.
     fn mdq_failure(&self, feed: &MetadataFeed, entity_id: &str) -> Option<SpLookupError> {
         let url = feed.url_for(entity_id).filter(|_| feed.is_mdq())?;
         let reason = self.0.attempts.last_error(&feed.source, &url)?;
@@ -417,7 +420,7 @@ impl MetadataResolver {
         Some(SpLookupError::Unavailable { server, reason })
     }
 
-    /// An application whose definition may be a draft. Blocking.
+    /// Resolves an SP in a definition that may not be registered yet. Blocking.
     pub fn resolve_draft(
         &self,
         service: &Arc<RegisteredService>,
@@ -438,8 +441,8 @@ impl MetadataResolver {
     }
 }
 
-/// Why an application cannot be served with the metadata that its definition names. `None` if it can be, or if only a server
-/// could tell. Blocking.
+/// Returns why an SP cannot be resolved in its definition's metadata. Returns `None` if it can, or
+/// if the metadata is remote. Blocking.
 pub fn check_metadata(
     service: &RegisteredService,
     entity_id: &str,
@@ -451,7 +454,7 @@ pub fn check_metadata(
         .map(|error| error.to_string())
 }
 
-/// Reads the metadata of an application anew; `None` if only a server has it.
+/// Loads an SP's metadata without the cache. Returns `None` for a remote source.
 fn load_local(
     settings: &SpSettings,
     entity_id: &str,
@@ -475,7 +478,7 @@ fn load_local(
     Err(best_error)
 }
 
-/// Does something that takes a while, and lets other requests go on meanwhile where the runtime has threads for them.
+/// Runs slow work. On a multi-threaded runtime, other tasks continue meanwhile.
 fn run_blocking(work: impl FnOnce()) {
     let runtime = Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match runtime {

@@ -1,4 +1,4 @@
-//! Reads metadata that the cluster has fetched.
+//! Loads remote metadata from the cluster's cache.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use super::feed::MetadataFeed;
 use super::state::{FeedState, LoadedEntry};
 use castor_cluster::documents::Documents;
 
-/// How long a refused answer is not read again. The reason may pass, such as a wrong clock.
+/// The delay before a rejected MDQ response is parsed again. The cause may be temporary, such as a
+/// wrong clock.
 const RETRY_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 
-/// Reads the copies of a feed that have changed.
+/// Loads the changed cache entries of a feed.
 pub(crate) fn reload(
     feed: &MetadataFeed,
     documents: Option<&Documents>,
@@ -28,11 +29,11 @@ pub(crate) fn reload(
         ..FeedState::default()
     };
     if state.is_mdq {
-        // The server is asked again when somebody comes from there.
+        // An expired entry is fetched again at the SP's next login.
         entries.retain(|copy| !copy.is_expired(now));
         state.problem = feed.load_signers().err();
     }
-    // Nobody asks a server for single applications before one of them comes.
+    // An empty cache is normal for MDQ, which fetches on demand.
     if entries.is_empty() && !state.is_mdq {
         state.problem = Some(format!("{}: not fetched yet", feed.source));
     }
@@ -57,7 +58,7 @@ pub(crate) fn reload(
             .filter(is_unchanged)
             .map(|previous| Ok(Arc::clone(&previous.entities)));
         let loaded = loaded.unwrap_or_else(|| {
-            // An answer about one application says nothing about another.
+            // Accept an MDQ response only for the SP that was requested.
             let is_selected =
                 |id: &str| filter(id) && feed.url_for(id).as_ref() == Some(&cached.url);
             let text = documents.and_then(|documents| cached.load_text(documents.versions()));
@@ -68,18 +69,19 @@ pub(crate) fn reload(
         });
         let is_current = loaded.is_ok();
         let entities = loaded.unwrap_or_else(|error| {
-            // An answer that counts no more, because its key was replaced, is fetched again when somebody needs it.
+            // An MDQ response that became invalid, as after a key change, is fetched again on
+            // demand.
             if !state.is_mdq {
                 state.problem = Some(format!("{}: {error}", cached.url));
             }
-            // What could be read before goes on.
+            // Keep the previously loaded entities.
             previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.entities))
         });
         let loaded = LoadedEntry {
             cached,
             entities,
             is_current,
-            // After a change of keys there are thousands of these.
+            // Remember the rejection, because a key change causes thousands.
             rejected_at: (!is_current && is_complete && state.is_mdq && state.problem.is_none())
                 .then_some(now),
         };
@@ -89,7 +91,6 @@ pub(crate) fn reload(
     state
 }
 
-/// The entities of all copies together.
 fn merge_entities(entries: &BTreeMap<String, LoadedEntry>) -> Arc<SpEntities> {
     match entries.values().next() {
         Some(only) if entries.len() == 1 => Arc::clone(&only.entities),

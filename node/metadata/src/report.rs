@@ -1,4 +1,5 @@
-//! What operators learn about metadata: the list of applications, what is wrong, and the times for metrics.
+//! Reports on the loaded metadata for operators: the list of SPs, problems, and timestamps for
+//! metrics.
 
 use castor_api::saml::ServiceProviderInfo as ReportRow;
 use castor_services::saml::{EncryptionShortfall, MetadataSource};
@@ -11,7 +12,8 @@ use super::state::FeedState;
 use super::{MetadataResolver, SpLookupError};
 
 impl MetadataResolver {
-    /// When the first metadata ends, without that of servers that are asked again when somebody needs it.
+    /// Returns the earliest expiry of any metadata, except for MDQ results, which are refreshed on
+    /// demand.
     pub fn earliest_expiry(&self) -> Option<Timestamp> {
         let states = self.0.feeds.load();
         let bulk = states.values().filter(|state| !state.is_mdq);
@@ -19,7 +21,7 @@ impl MetadataResolver {
         entities.flatten().filter_map(SpEntity::valid_until).min()
     }
 
-    /// When the publisher that has not answered for longest did so.
+    /// Returns the fetch time of the least recently refreshed URL.
     pub fn oldest_fetch(&self) -> Option<Timestamp> {
         let states = self.0.feeds.load();
         let bulk = states.values().filter(|state| !state.is_mdq);
@@ -27,7 +29,7 @@ impl MetadataResolver {
         entries.map(|loaded| loaded.cached.fetched_at()).min()
     }
 
-    /// What is known, and what is wrong.
+    /// Lists all loaded SPs and all problems.
     pub fn report(&self, now: Timestamp) -> Vec<ReportRow> {
         let states = self.0.feeds.load();
         let mut report = Vec::new();
@@ -64,13 +66,14 @@ impl MetadataResolver {
         report
     }
 
-    /// What could not be fetched.
+    /// Lists the sources that could not be fetched.
     pub fn failures(&self) -> Vec<ReportRow> {
         self.0.attempts.report()
     }
 
-    /// A line for each problem that operators can do something about. Among the thousands of services of a federation some
-    /// are always broken: they are only in the [`report`](Self::report), unless a definition names one.
+    /// Returns one line for each problem that operators can act on. A large federation always has
+    /// some invalid SPs. Those appear only in the [`report`](Self::report), unless they have their
+    /// own definition.
     pub fn problems(&self, now: Timestamp) -> Vec<String> {
         let to_line = |row: ReportRow| {
             let problem = row.problem.unwrap_or_default();
@@ -107,7 +110,8 @@ fn definition_ids(state: &FeedState) -> Vec<i64> {
     state.definitions.iter().map(|service| service.id).collect()
 }
 
-/// Why assertions for a service are not encrypted although it has a key, and its definition or its metadata wants that.
+/// Explains why assertions for an SP cannot be encrypted, although it has a key and encryption is
+/// requested.
 fn encryption_warning(state: &FeedState, entity_id: &str, entity: &SpEntity) -> Option<String> {
     let support = entity
         .encryption_support()
@@ -121,7 +125,7 @@ fn encryption_warning(state: &FeedState, entity_id: &str, entity: &SpEntity) -> 
     (shortfall != EncryptionShortfall::NotRequested).then(|| shortfall.to_string())
 }
 
-/// What is wrong with a source as a whole.
+/// Returns the problem that affects a source as a whole, if any.
 fn source_problem(source: &MetadataSource, state: &FeedState) -> Option<ReportRow> {
     let is_loaded = state.loaded_at.is_some() || !state.entries.is_empty();
     let is_empty = is_loaded && state.entities.is_empty() && !state.is_mdq;

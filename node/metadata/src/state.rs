@@ -1,4 +1,4 @@
-//! What a node has read of a feed, and under which conditions.
+//! The metadata that a node has loaded from one feed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use super::cache::CachedMetadata;
 use super::entity::{SpEntities, SpEntity};
 use super::feed::MetadataFeed;
 
-/// What decides which texts are accepted, and which of their entities are kept.
+/// The inputs that determine which documents are accepted, and which of their entities are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LoadConditions {
-    /// `None` if nobody has to sign, or while the certificates cannot be read.
+    /// `None` if no signature is required, or the certificates cannot be read.
     signers: Option<Vec<Certificate>>,
-    /// What the definitions cover, and how they say it.
+    /// The `serviceId` and `matchingStrategy` of each definition.
     patterns: Vec<[serde_json::Value; 2]>,
 }
 
@@ -34,44 +34,43 @@ impl LoadConditions {
     }
 }
 
-/// What was read of one copy.
+/// The entities loaded from one cache entry.
 #[derive(Clone, Debug)]
 pub(crate) struct LoadedEntry {
     pub(crate) cached: CachedMetadata,
     pub(crate) entities: Arc<SpEntities>,
-    /// Whether these are the entities of this very copy.
+    /// False if the entities are left over from an earlier version or other conditions.
     pub(crate) is_current: bool,
-    /// When this copy was refused under the present conditions.
+    /// When the entry was rejected under the current conditions.
     pub(crate) rejected_at: Option<Timestamp>,
 }
 
-/// What is known of a feed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
-    /// The last copy that could be used.
+    /// From the last usable metadata.
     pub(crate) entities: Arc<SpEntities>,
-    /// Why the latest copy could not be used.
+    /// Why the latest metadata is unusable.
     pub(crate) problem: Option<String>,
-    /// Files with a problem are not read again before this time, unless they change.
+    /// Unchanged files with a problem are not read again before this time.
     pub(crate) retry_at: Option<Timestamp>,
-    /// Tells whether a file has changed.
+    /// Detects changes to the files.
     pub(crate) fingerprint: String,
-    /// Whether each application has a text of its own, so that a problem with one says nothing about another.
+    /// With MDQ each SP has its own document, so a problem with one does not affect the others.
     pub(crate) is_mdq: bool,
-    /// What was fetched, by URL.
+    /// The loaded cache entries, by URL.
     pub(crate) entries: BTreeMap<String, LoadedEntry>,
-    /// When a file or a definition was read last.
+    /// When local metadata was last loaded.
     pub(crate) loaded_at: Option<Timestamp>,
     pub(crate) conditions: LoadConditions,
-    /// The definitions that take entities from it, in the order in which they are tried.
+    /// The definitions that use this feed, in evaluation order.
     pub(crate) definitions: Vec<Arc<RegisteredService>>,
-    /// The entity ids that have a definition of their own among these.
+    /// The entity ids that have a definition of their own among `definitions`.
     pub(crate) explicit_ids: Vec<String>,
 }
 
 impl FeedState {
-    /// What of this still counts: nothing if a key was removed, which may have signed it. If anything else has changed, all
-    /// texts are read again.
+    /// Returns the state to keep under new conditions. If a signer was removed, nothing is kept,
+    /// because it may have signed the metadata. Any other change forces a reload.
     pub(crate) fn carry_over(&self, conditions: &LoadConditions) -> Option<Self> {
         if let (Some(old), Some(new)) = (&self.conditions.signers, &conditions.signers)
             && old.iter().any(|signer| !new.contains(signer))
@@ -80,7 +79,7 @@ impl FeedState {
         }
         let mut state = self.clone();
         if self.conditions != *conditions {
-            // No file has this mark.
+            // This matches no real fingerprint.
             state.fingerprint = "read again".to_owned();
             for entry in state.entries.values_mut() {
                 (entry.is_current, entry.rejected_at) = (false, None);
@@ -89,7 +88,7 @@ impl FeedState {
         Some(state)
     }
 
-    /// Remembers under which conditions it was read.
+    /// Records the conditions under which the state was loaded.
     pub(crate) fn with_conditions(
         mut self,
         conditions: LoadConditions,
@@ -103,7 +102,7 @@ impl FeedState {
         self
     }
 
-    /// A service provider; `None` if the feed, whose state this is, does not have it.
+    /// Returns an SP, or `None` if the feed does not have it.
     pub(crate) fn find(
         &self,
         feed: &MetadataFeed,
@@ -111,7 +110,7 @@ impl FeedState {
         now: Timestamp,
     ) -> Result<Option<Arc<ServiceProvider>>, SpLookupError> {
         match (self.entities.get(entity_id), &self.problem) {
-            // The part that cannot be read may have it.
+            // The SP may be in the part that failed to load.
             (None, Some(problem)) if !self.is_mdq => {
                 Err(SpLookupError::InvalidMetadata(problem.clone()))
             }
@@ -125,7 +124,7 @@ impl FeedState {
         }
     }
 
-    /// The copy that has an application.
+    /// Returns the cache entry that contains an SP.
     pub(crate) fn cached_entry(
         &self,
         feed: &MetadataFeed,

@@ -1,4 +1,4 @@
-//! Metadata in files, as operators change it.
+//! Tests for local metadata and changes to it.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ macro_rules! sample {
     };
 }
 
-/// The publisher of a federation, and another one.
+/// The key and certificate of a federation's publisher.
 pub(crate) const SIGNER: (&str, &str) = (sample!("idp.key"), sample!("idp.crt"));
 pub(crate) const OTHER_SIGNER: (&str, &str) = (sample!("sp.key"), sample!("sp.crt"));
 
@@ -38,7 +38,7 @@ pub(crate) fn now() -> Timestamp {
     Clock::system().timestamp()
 }
 
-/// A definition for the entity ids that a pattern covers.
+/// Builds a service definition for the entity ids that match a pattern.
 pub(crate) fn definition(id: i64, pattern: &str, location: &str, extra: Value) -> Value {
     let mut text = json!({
         "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService",
@@ -58,7 +58,6 @@ pub(crate) fn snapshot(definitions: &[Value]) -> RegistrySnapshot {
     RegistrySnapshot::new(definitions.iter().map(parse).collect())
 }
 
-/// An application whose responses go to `consumer`.
 fn write_sp(writer: &mut XmlWriter, id: &str, acs: &str) {
     writer.element(METADATA, "EntityDescriptor", [("entityID", id)], |entity| {
         write_role(entity, acs);
@@ -77,7 +76,7 @@ fn write_role(entity: &mut XmlWriter, acs: &str) {
     });
 }
 
-/// The metadata of one application.
+/// Builds the metadata of one SP, valid for `days`.
 pub(crate) fn sp_metadata(id: &str, acs: &str, days: i64) -> CanonicalXml {
     let until = (now() + SignedDuration::from_hours(24 * days)).to_string();
     let attributes = [("ID", "_1"), ("entityID", id), ("validUntil", &*until)];
@@ -86,7 +85,7 @@ pub(crate) fn sp_metadata(id: &str, acs: &str, days: i64) -> CanonicalXml {
     })
 }
 
-/// The metadata of several applications, valid for some days.
+/// Builds the metadata of several SPs, valid for `days`.
 pub(crate) fn federation_metadata(ids: &[&str], acs: &str, days: i64) -> CanonicalXml {
     let until = (now() + SignedDuration::from_hours(24 * days)).to_string();
     let attributes = [("ID", "_1"), ("validUntil", &*until)];
@@ -134,7 +133,7 @@ fn replacing_signer_invalidates_metadata() {
     std::fs::write(&certificate, SIGNER.1).unwrap();
     resolver.refresh(&services, now());
     assert!(acs_url(&resolver, &services, WIKI).is_ok());
-    // Somebody is just replacing it.
+    // The certificate file is briefly empty while it is replaced.
     std::fs::write(&certificate, "").unwrap();
     resolver.refresh(&services, now());
     assert!(acs_url(&resolver, &services, WIKI).is_ok());
@@ -220,7 +219,7 @@ fn compressed_sps_equal_uncompressed_ones() {
         resolver.refresh(&services, now());
         move |id: &str| resolver.resolve(&services, id, now()).unwrap().metadata
     });
-    // Some of them share a place in the cache.
+    // Some of these share a cache slot.
     for number in [0, 256, 512, 0, 599, 343] {
         assert_eq!(large(ids[number]), small(ids[number]));
     }
@@ -288,7 +287,7 @@ fn bad_federation_file_does_not_block_other_federations() {
     for (definitions, resolves) in [
         (vec![define(1, ".+", &bad), define(2, ".+", &good)], true),
         (vec![define(1, ".+", &format!("{bad},{good}"))], true),
-        // Its own definition may have stricter rules than that of the federation.
+        // The SP's own definition may be stricter than the federation's.
         (vec![define(1, WIKI, &bad), define(2, ".+", &good)], false),
     ] {
         let (services, resolver) = (
@@ -415,7 +414,7 @@ fn duplicate_id_across_files_does_not_affect_others() {
 fn oldest_duplicate_definition_takes_precedence() {
     let folder = tempfile::tempdir().unwrap();
     let mut versions = VersionSet::new(|_| 50);
-    // The newer one would be the first by its id and its name.
+    // The newer definition would sort first by both id and name.
     let definitions = [(9, 1000, "older"), (7, 2000, "newer")].map(|(id, ms, name)| {
         let file = folder.path().join(name);
         let acs = format!("https://{name}.example.org/");

@@ -1,4 +1,4 @@
-//! Gets the text of one URL, with as few bytes as its server allows. Knows nothing of what the text says.
+//! Downloads a URL with a conditional request and compression. The content is not interpreted here.
 
 use std::io::Read as _;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use castor_ops::outbound::{
 };
 use castor_saml::metadata::{MAX_METADATA_BYTES, MetadataError};
 
-/// A line with 100 kbit/s brings 80 MB in this time. One that brings less than 1 kB/s is as good as dead.
+/// The total allows for 80 MB at 100 kbit/s. A link below 1 kB/s is considered dead.
 const SLOW_LINK_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
     stall: Duration::from_secs(60),
     step_bytes: 64 << 10,
     total: Duration::from_hours(2),
 };
-/// Longest validator that is kept, in bytes.
+/// Longer validators are ignored.
 const MAX_VALIDATOR_BYTES: usize = 256;
 
-/// Asks for a text, unless it is still the one with these validators.
+/// Sends a GET request that is conditional on `validators`.
 pub(super) async fn download(
     outbound: &OutboundClient,
     (feed, url): (&MetadataFeed, &str),
@@ -32,7 +32,7 @@ pub(super) async fn download(
     let request = OutboundRequest {
         purpose: CallPurpose::Metadata,
         target: CallTarget::parse(url).map_err(|error| error.to_string())?,
-        // A definition may be written by somebody who must not reach the inner network from here.
+        // The author of a service definition must not gain access to private networks.
         scope: NetworkScope::Public,
         // Definitions allow plain http for signed metadata only.
         allow_http: feed.signature.is_some(),
@@ -54,7 +54,7 @@ pub(super) async fn download(
     let headers = headers
         .into_iter()
         .filter_map(|(name, value)| Some((name, HeaderValue::from_str(value?).ok()?)));
-    // Somebody may be waiting for the answer about one application.
+    // A login may be waiting for an MDQ response.
     let timeouts = (!feed.is_mdq()).then_some(SLOW_LINK_TIMEOUTS);
     let response = outbound
         .download(request, headers.collect(), timeouts)
@@ -65,7 +65,6 @@ pub(super) async fn download(
     })
 }
 
-/// Longest text, in bytes.
 pub(super) fn max_body_bytes(feed: &MetadataFeed) -> usize {
     if feed.is_mdq() {
         MAX_VERBATIM_BYTES
@@ -85,14 +84,13 @@ pub(super) fn parse_validators(headers: &HeaderMap) -> CacheValidators {
     }
 }
 
-/// The length that a body with gzip claims to have without it. Its first bytes tell it apart, because servers do not say it
-/// of a file such as `all.xml.gz`.
+/// Returns the uncompressed size that a gzip body declares, or `None` for other bodies. This checks
+/// the magic bytes, because servers send no `Content-Encoding` for a file such as `all.xml.gz`.
 pub(super) fn gzip_original_len(body: &[u8]) -> Option<usize> {
     let length = body.strip_prefix(&[0x1f, 0x8b])?.last_chunk()?;
     u32::from_le_bytes(*length).try_into().ok()
 }
 
-/// The text in a body with gzip.
 pub(super) fn gunzip(body: &[u8], max_bytes: usize) -> Result<Vec<u8>, String> {
     let mut text = Vec::with_capacity(gzip_original_len(body).unwrap_or(0).min(max_bytes) + 1);
     let mut reader = MultiGzDecoder::new(body).take(max_bytes as u64 + 1);

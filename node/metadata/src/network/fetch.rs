@@ -1,4 +1,4 @@
-//! Fetches one URL, checks its text, and gives it to the cluster.
+//! Fetches one URL, validates the metadata, and stores it in the cluster.
 
 use std::time::Duration;
 
@@ -14,24 +14,23 @@ use castor_cluster::documents::{DocumentChange, Documents};
 use castor_ops::outbound::OutboundResponse;
 use castor_util::clock;
 
-/// Most applications that are kept of one server: more than any federation has.
+/// The cache limit per MDQ server, which exceeds the size of any federation.
 pub(super) const MAX_MDQ_ENTRIES: usize = 10_000;
-/// How long an application counts as unknown to a server, at most. It may be one that is just joining.
+/// How long a negative MDQ result is cached at most. The SP may be about to join.
 const MAX_NOT_FOUND_TTL: Duration = Duration::from_mins(10);
 
-/// What is to be fetched.
 #[derive(Clone, Debug)]
 pub(super) struct FetchJob {
     pub(super) feed: MetadataFeed,
     pub(super) url: String,
-    /// What its definitions allow for the age of a copy.
+    /// The maximum age of the cache entry, according to the service definitions.
     pub(super) refresh_interval: Duration,
-    /// Whether this node can use the copy that the cluster has.
+    /// Whether this node can use the cluster's cache entry.
     pub(super) has_usable_cache: bool,
 }
 
 impl MetadataFetcher {
-    /// Fetches and stores what a URL has. `now` is the time at the start.
+    /// Fetches and stores the metadata at a URL. `now` is the time at the start.
     pub(super) async fn fetch(
         &self,
         job: &FetchJob,
@@ -60,10 +59,10 @@ impl MetadataFetcher {
             .await?;
             return Ok(FetchOutcome::Fetched);
         }
-        // Without TLS anybody on the way can say that an application is gone.
+        // Without TLS, a network attacker could claim that an SP was removed.
         let is_gone =
             [404, 410].contains(&status.as_u16()) && url.to_ascii_lowercase().starts_with("https:");
-        // Servers have many words for a name that they do not like, and anybody can send one.
+        // Servers reject an unknown id with various statuses, and anyone can trigger such a lookup.
         let is_unknown_id = is_new && [400, 404, 410, 414].contains(&status.as_u16());
         if feed.is_mdq() && (is_gone || is_unknown_id) {
             self.save(self.removal_changes(previous.as_slice())).await?;
@@ -109,22 +108,20 @@ impl MetadataFetcher {
         Ok(FetchOutcome::Fetched)
     }
 
-    /// The copy that may go on if the server has nothing new.
+    /// Returns the cache entry if it is complete and can be revalidated.
     async fn complete_entry(&self, job: &FetchJob, now: Timestamp) -> Option<CachedMetadata> {
         let entry = self.cached_entry(&job.feed, &job.url);
         let entry = entry.filter(|entry| job.has_usable_cache && !entry.is_expired(now))?;
         let documents = self.documents.clone();
-        // Two nodes that were divided can have overwritten parts of each other.
+        // During a partition, two nodes may have overwritten each other's parts.
         let check_parts = move || entry.load_compressed(documents.versions()).map(|_| entry);
         tokio::task::spawn_blocking(check_parts).await.ok()?
     }
 
-    /// What is stored of a URL.
     pub(super) fn cached_entry(&self, feed: &MetadataFeed, url: &str) -> Option<CachedMetadata> {
         CachedMetadata::find(&feed.key(), url, &self.documents.versions().read())
     }
 
-    /// The changes that remove copies.
     pub(super) fn removal_changes(&self, entries: &[CachedMetadata]) -> Vec<DocumentChange> {
         let versions = self.documents.versions().read();
         let removal =
@@ -142,7 +139,7 @@ impl MetadataFetcher {
 }
 
 impl FetchJob {
-    /// The changes that store an answer, or nothing if it lacks the service that was asked for. Blocking.
+    /// Returns the changes that store a response, or `None` if it lacks the requested SP. Blocking.
     fn validate_response(
         &self,
         response: OutboundResponse,
@@ -170,7 +167,7 @@ impl FetchJob {
     }
 }
 
-/// The time after something that took a while, in whole seconds as in copies.
+/// Rounds down to whole seconds, the resolution of cache entries.
 pub(super) fn add_elapsed(start: Timestamp, elapsed: Duration) -> Timestamp {
     let elapsed = Duration::from_secs(elapsed.as_secs());
     start.checked_add(elapsed).unwrap_or(start)

@@ -1,8 +1,8 @@
-//! Decides when metadata is fetched: by one node for all.
+//! Schedules metadata fetches, so that one node fetches for the whole cluster.
 //!
-//! What a URL has is fetched again and again, by the next node if one cannot reach it. A server that knows single
-//! applications is asked when somebody comes from one. Only the first person waits for that: an old copy answers, and is
-//! fetched anew beside the sign-in.
+//! A metadata URL is polled periodically, and the next node takes over if one cannot reach it. An
+//! MDQ server is queried when an SP sends a request. Only the first login waits for that. Later
+//! logins use the cached entry, which is refreshed in the background.
 
 mod download;
 mod fetch;
@@ -28,39 +28,37 @@ use castor_util::boxed;
 use castor_util::clock;
 use fetch::{FetchJob, add_elapsed};
 
-/// Most URLs that are followed at the same time.
 pub(crate) const MAX_CONCURRENT_DOWNLOADS: usize = 8;
-/// After so many pauses, the last node tries what all others could not fetch.
+/// Caps a node's rank, and so the number of intervals that it waits for other nodes.
 const MAX_RANK: usize = 5;
-/// What a node gives each one before it to begin, while nobody can sign in for lack of a copy.
+/// The shorter delay that applies while logins fail for lack of cached metadata.
 const URGENT_DELAY_PER_RANK: Duration = Duration::from_secs(5);
-/// What is added to the pause before a long text is tried again, while its last copy serves.
+/// Added to the retry interval of large metadata while the cached copy is valid.
 const LARGE_RETRY_DELAY: Duration = Duration::from_mins(4);
-/// How long a copy is kept that nobody needs.
+/// How long an unused cache entry is kept.
 const UNUSED_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// The subject of the question which URLs a node is fetching.
+/// The peer query for the URLs that a node is fetching.
 const PEER_QUERY_TOPIC: &str = "metadata-fetches";
-/// How long a node may take to answer it.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What fetching needs.
+/// The dependencies for fetching remote metadata.
 #[derive(Debug)]
 pub struct MetadataFetcher {
-    /// Calls to other servers.
+    /// The HTTP client.
     pub outbound: OutboundClient,
-    /// The documents of the cluster.
+    /// The cluster's document store.
     pub documents: Documents,
-    /// Knows the other nodes.
+    /// Sends queries to the other nodes.
     pub peers: PeerQueries,
-    /// This node.
+    /// The name of this node.
     pub node: NodeName,
     /// Counts attempts by their `outcome`.
     pub fetches: IntCounterVec,
 }
 
 impl MetadataResolver {
-    /// Fetches again what is due, as far as it is the turn of this node. On a slow line this takes long, and further calls
-    /// meanwhile fetch the rest.
+    /// Fetches the URLs that are due, if it is this node's turn. This can take long on a slow link.
+    /// A concurrent call fetches the remaining URLs.
     #[boxed]
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
         let Some(fetcher) = &self.0.network else {
@@ -139,15 +137,16 @@ impl MetadataResolver {
         }
     }
 
-    /// Whether copies are being read, such as one whose parts were on their way.
+    /// Returns whether the cache is being loaded, for example because missing parts have arrived.
     fn is_reloading(&self) -> bool {
         let guard = self.0.bulk_lane.reload_lock.try_lock();
         matches!(guard, Err(TryLockError::WouldBlock))
     }
 
-    /// Asks for an application that the cluster has not met yet, or not for long, where its definitions name a server for
-    /// such questions. Waits for the answer only if there is no valid copy, or the old one does not `fit` the request at
-    /// hand: the application may have another key or address by now.
+    /// Looks up an SP at the MDQ servers of its definitions, if it is not cached or is stale.
+    ///
+    /// Waits for the response only if there is no valid entry, or if `matches` rejects the stale
+    /// one. The SP may then have changed its key or URL.
     pub async fn query_mdq(
         &self,
         services: &ServiceRegistry,
@@ -160,7 +159,7 @@ impl MetadataResolver {
         if self.resolve_fresh(services, entity_id, now).is_ok() {
             return;
         }
-        // Another node may have asked.
+        // Another node may have fetched it.
         self.catch_up_lane(ReloadLane::Query, services, now);
         if let Ok(sp) = self.resolve(services, entity_id, now) {
             let feeds = MetadataFeed::from_settings(&sp.settings).into_iter();
@@ -201,7 +200,8 @@ impl MetadataResolver {
         }
     }
 
-    /// Asks the servers of the definitions that come before the one that knows an application. They may be stricter.
+    /// Queries the MDQ servers of the definitions that precede the one that resolves the SP,
+    /// because they may be stricter.
     async fn query_preceding_definitions(
         &self,
         services: &ServiceRegistry,
@@ -220,7 +220,7 @@ impl MetadataResolver {
                 .into_iter()
                 .filter(MetadataFeed::is_mdq);
             for feed in feeds {
-                // A server that is down must not keep the services of another definition waiting.
+                // Do not let an unreachable server delay the SPs of another definition.
                 let is_reachable = !self.0.attempts.is_unreachable(&feed.source.to_string());
                 lookups.extend(
                     self.start_lookup(feed, &settings, entity_id, now)
@@ -234,7 +234,7 @@ impl MetadataResolver {
         }
     }
 
-    /// Asks a server about an application, unless that was done a short while ago. All who come meanwhile share the question.
+    /// Starts an MDQ lookup, unless there was a recent one. Concurrent callers share one lookup.
     fn start_lookup(
         &self,
         feed: MetadataFeed,
@@ -248,7 +248,7 @@ impl MetadataResolver {
         let usable = cached
             .as_ref()
             .filter(|cached| !cached.is_expired(now) && !self.needs_refetch(&feed, &url));
-        // Such as the copy of a broken application: asking again does not mend it.
+        // This includes a fresh entry for an invalid SP, which another lookup would not fix.
         if usable.is_some_and(|cached| !cached.is_due(refresh_interval, now)) {
             return None;
         }
@@ -277,7 +277,7 @@ impl MetadataResolver {
         }
     }
 
-    /// Fetches in a task of its own, which goes on when the browser that caused it has left.
+    /// Fetches in a separate task, which continues if the triggering request is canceled.
     fn spawn_fetch(
         &self,
         job: FetchJob,
@@ -292,7 +292,7 @@ impl MetadataResolver {
         done
     }
 
-    /// Fetches one URL, and tells operators how it went.
+    /// Fetches one URL, and records the result in the metrics, the log and the attempts.
     async fn run_fetch(&self, job: &FetchJob, now: Timestamp) {
         let Some(fetcher) = &self.0.network else {
             return;
@@ -326,7 +326,7 @@ impl MetadataResolver {
 }
 
 impl MetadataFetcher {
-    /// Tells other nodes what this one is fetching, so that they do not share a slow line with it.
+    /// Lets peers ask what this node is fetching, so that they do not compete for a slow link.
     pub(crate) fn register_peer_query(&self, resolver: Weak<Inner>) {
         self.peers.register(PEER_QUERY_TOPIC, move |_, (): ()| {
             let resolver: Option<Arc<Inner>> = resolver.upgrade();
@@ -335,7 +335,7 @@ impl MetadataFetcher {
         });
     }
 
-    /// The URLs that other nodes are fetching.
+    /// Returns the URLs that other nodes are fetching.
     async fn peer_fetches(&self) -> Vec<String> {
         let nodes = self.peers.peers_supporting(PEER_QUERY_TOPIC);
         let responses =
@@ -349,7 +349,7 @@ impl MetadataFetcher {
     }
 }
 
-/// How soon a node asks that has so many nodes before it, while this copy serves.
+/// `rank` is the number of nodes that try first. `cached` is the valid cache entry, if any.
 fn schedule_for(rank: u32, cached: Option<&CachedMetadata>) -> FetchSchedule {
     let interval = RETRY_INTERVAL * rank.max(1);
     FetchSchedule {
@@ -363,7 +363,7 @@ fn schedule_for(rank: u32, cached: Option<&CachedMetadata>) -> FetchSchedule {
 }
 
 async fn wait_for(mut done: watch::Receiver<()>) {
-    // Nothing is ever sent: the channel closes.
+    // No value is ever sent. This returns when the channel closes.
     let _ = done.changed().await;
 }
 

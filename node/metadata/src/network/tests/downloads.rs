@@ -1,4 +1,4 @@
-//! What spares the line between a publisher and the cluster.
+//! Tests that downloads conserve bandwidth.
 
 use super::*;
 
@@ -38,7 +38,7 @@ async fn uses_gzip_and_conditional_requests() {
     idp.poll(start + minutes(125)).await;
     assert_eq!(idp.acs_url(WIKI, start).as_deref(), Ok(NEW_ACS));
 
-    // A copy that has lost a part is not confirmed.
+    // An entry with a missing part is downloaded again instead of revalidated.
     let documents = &idp.node.documents;
     let cached = CachedMetadata::list(&documents.versions().read()).remove(0);
     let mut removal = cached.replacement_changes(Vec::new(), &documents.versions().read());
@@ -80,7 +80,7 @@ async fn only_one_node_downloads_at_a_time() {
     let gate = publisher.state.gate.write().await;
     let slow = Arc::clone(&idps[0]);
     let slow = tokio::spawn(async move {
-        // It may be the second in turn.
+        // Poll twice, because this node may rank second.
         slow.poll(now() - minutes(1)).await;
         slow.poll(now()).await;
     });

@@ -1,4 +1,4 @@
-//! Metadata from servers on loopback that the test starts, on real nodes.
+//! Tests with real nodes and mock metadata servers on loopback.
 
 mod downloads;
 mod queries;
@@ -39,7 +39,7 @@ const OLD_ACS: &str = "https://old.example.org/";
 const NEW_ACS: &str = "https://new.example.org/";
 const LAST_MODIFIED: &str = "Fri, 25 Dec 2026 10:00:00 GMT";
 
-/// Answers with the pages that the test gives it, with and without TLS.
+/// Serves preset responses, with and without TLS.
 struct MockPublisher {
     port: u16,
     ca_file: tempfile::NamedTempFile,
@@ -49,13 +49,12 @@ struct MockPublisher {
 #[derive(Default)]
 struct PublisherState {
     pages: Mutex<HashMap<String, (u16, String)>>,
-    /// The heads of all requests.
+    /// The head of each request.
     requests: Mutex<Vec<String>>,
-    /// The statuses of all answers.
+    /// The status of each response.
     statuses: Mutex<Vec<u16>>,
-    /// Answers wait while a test holds it.
+    /// Responses are delayed while a test holds this lock.
     gate: tokio::sync::RwLock<()>,
-    /// Whether it knows validators and gzip.
     supports_etag_and_gzip: std::sync::OnceLock<()>,
 }
 
@@ -101,7 +100,6 @@ impl MockPublisher {
         pages.insert(path.to_owned(), (status, text.into()));
     }
 
-    /// What it says when it is asked for one application.
     fn set_mdq_response(&self, entity_id: &str, status: u16, text: impl Into<String>) {
         let id = utf8_percent_encode(entity_id, NON_ALPHANUMERIC);
         self.set_response(&format!("/entities/{id}"), status, text);
@@ -167,18 +165,18 @@ fn generate_tls() -> (String, TlsAcceptor) {
     (pem, TlsAcceptor::from(Arc::new(config)))
 }
 
-/// A node and the definitions that it follows.
+/// A node with its resolver and service definitions.
 struct TestResolver {
     resolver: MetadataResolver,
     services: ServiceRegistry,
     node: TestClusterNode,
 }
 
-/// Opens the loopback network for calls, as operators do for their own.
+/// For `outbound.private_networks`, so that nodes may call the mock.
 const LOOPBACK: &str = "127.0.0.0/8";
 
 impl TestResolver {
-    /// `authority` is the file with the authorities that it trusts.
+    /// `ca_file` has the CAs to trust.
     fn new(node: TestClusterNode, ca_file: Option<&Path>, private_network: Option<&str>) -> Self {
         let mut config = Config::defaults().unwrap();
         let allowed = private_network.map(toml::Value::from);
@@ -206,7 +204,7 @@ impl TestResolver {
         }
     }
 
-    /// A node that is alone and may call the publisher.
+    /// Starts a one-node cluster that may call the publisher.
     async fn single_node(publisher: &MockPublisher, folder: &Path, definitions: &[Value]) -> Self {
         let node = TestCluster::new("test", 1).start("n1", folder).await;
         node.wait_until_ready().await;
@@ -215,13 +213,13 @@ impl TestResolver {
         idp
     }
 
-    /// What a node does every few seconds.
+    /// Runs the periodic fetch and reload once.
     async fn poll(&self, now: Timestamp) {
         self.resolver.fetch_due(&self.services, now).await;
         self.resolver.refresh(&self.services, now);
     }
 
-    /// Where the responses for an application go when somebody comes from there.
+    /// Resolves an SP as a login does, and returns its ACS URL.
     async fn login(&self, entity_id: &str, now: Timestamp) -> Result<String, String> {
         let lookup = self
             .resolver
@@ -230,7 +228,7 @@ impl TestResolver {
         self.acs_url(entity_id, now)
     }
 
-    /// Waits for what is fetched beside a sign-in, and reads it.
+    /// Waits for background fetches and loads their results.
     async fn wait_for_fetches(&self, now: Timestamp) {
         let attempts = &self.resolver.0.attempts;
         wait_until("all is fetched", || attempts.running_urls().is_empty()).await;
@@ -255,7 +253,7 @@ fn minutes(minutes: i64) -> SignedDuration {
     SignedDuration::from_mins(minutes)
 }
 
-/// A file with the certificate of the publisher.
+/// Writes the publisher's certificate to a file, and returns the setting that names it.
 fn signer_settings(folder: &Path) -> Value {
     let file = folder.join("signer.crt");
     std::fs::write(&file, SIGNER.1).unwrap();
@@ -313,7 +311,7 @@ async fn keeps_last_valid_copy_of_signed_federation() {
         assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(OLD_ACS), "{status}");
         let report = idp.report(time);
         assert!(report.contains("last copy"), "{report}");
-        // A server may have a hiccup, but a text that is refused stays so.
+        // A server error may be temporary, but a rejected document is reported at once.
         let problems = idp.resolver.problems(time);
         assert_eq!(problems.len(), usize::from(status == 200 || status == 404));
     }
@@ -330,7 +328,7 @@ async fn keeps_last_valid_copy_of_signed_federation() {
     assert_eq!(idp.resolver.problems(time), [""; 0]);
     assert!(report.contains("\"since\":\"2"), "{report}");
 
-    // The publisher has a new key: what the old one signed is worth nothing.
+    // After a key change, metadata signed with the old key is no longer trusted.
     std::fs::write(folder.path().join("signer.crt"), OTHER_SIGNER.1).unwrap();
     idp.resolver.refresh(&idp.services, time);
     assert!(idp.acs_url(WIKI, time).is_err());
@@ -340,7 +338,8 @@ async fn keeps_last_valid_copy_of_signed_federation() {
     assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(OLD_ACS));
 }
 
-/// A signed federation that is too long to be kept as a whole. Comments are no part of what was signed.
+/// Returns a signed federation that is too large to store verbatim. It is padded with comments,
+/// which the signature does not cover.
 fn large_federation(consumer: &str, days: i64, signer: (&str, &str)) -> String {
     let text = sign_metadata(federation_metadata(&[WIKI], consumer, days), signer);
     let (start, end) = text.rsplit_once("</").unwrap();
@@ -377,7 +376,7 @@ async fn large_federation_is_stored_as_extract() {
         let report = idp.report(time);
         assert!(report.contains("last copy"), "{report}");
     }
-    // Another node that does not trust the signer does not take the extract.
+    // A node that does not trust the signer rejects the extract.
     std::fs::write(folder.path().join("signer.crt"), OTHER_SIGNER.1).unwrap();
     idp.resolver.refresh(&idp.services, time);
     let error = idp.acs_url(WIKI, time).unwrap_err();
@@ -432,7 +431,7 @@ async fn second_node_takes_over_failed_fetch() {
     .await;
     let first = TestResolver::new(first, None, Some(LOOPBACK));
     let second = TestResolver::new(second, Some(publisher.ca_file.path()), Some(LOOPBACK));
-    // It would be the turn of the first node for some of them.
+    // With this many URLs, the first node ranks first for some.
     let ids: Vec<String> = (0..8)
         .map(|n| format!("https://{n}.example.org/"))
         .collect();
@@ -491,10 +490,10 @@ async fn sps_remain_available_during_replication() {
     );
     let documents = &idp.node.documents;
     let changes = cached.replacement_changes(contents, &documents.versions().read());
-    // The other order is possible when a node asks for what it lacks.
+    // The documents can arrive in reverse order when a node requests missing ones.
     for (change, expected) in changes.into_iter().rev().zip([OLD_ACS, NEW_ACS]) {
         documents.commit(vec![change], "n2").await.unwrap();
-        // Nothing is fetched again while the node reads what has come.
+        // Nothing is fetched again during a reload.
         let (resolver, services) = (&idp.resolver, &idp.services);
         tokio::task::block_in_place(|| {
             let _guard = resolver.0.bulk_lane.reload_lock.lock();
@@ -518,7 +517,7 @@ async fn request_waits_for_running_reload() {
     let idp = Arc::new(TestResolver::single_node(&publisher, folder.path(), &definitions).await);
     let loader = Arc::clone(&idp);
     let loader = std::thread::spawn(move || loader.resolver.refresh(&loader.services, now()));
-    // Opens when the other end is open.
+    // Opening the pipe blocks until the loader has opened it.
     let text = sp_metadata(WIKI, NEW_ACS, 5).into_text();
     let mut pipe = std::fs::File::options().write(true).open(&pipe).unwrap();
     let (tx, rx) = std::sync::mpsc::sync_channel(1);

@@ -1,10 +1,10 @@
-//! Servers that are asked for single applications (MDQ).
+//! Tests for metadata query (MDQ) servers.
 
 use tokio::task::JoinSet;
 
 use super::*;
 
-/// A node with one definition for all that a server has signed.
+/// Starts a node with a catch-all definition for a signing MDQ server.
 async fn mdq_idp(publisher: &MockPublisher, folder: &Path, path: &str) -> Arc<TestResolver> {
     let definitions = [definition(
         1,
@@ -34,7 +34,7 @@ async fn response_applies_only_to_requested_sp() {
         sign_metadata(sp_metadata(WIKI, NEW_ACS, 5), SIGNER),
     );
     assert_eq!(idp.login(WIKI, now()).await.as_deref(), Ok(NEW_ACS));
-    // Somebody on the way has kept what the publisher signed before.
+    // A network attacker replays an older signed response.
     let replayed = sign_metadata(sp_metadata(WIKI, OLD_ACS, 4), SIGNER);
     for name in 0..8 {
         let other = format!("https://{name}.example.org/saml");
@@ -115,7 +115,7 @@ async fn sp_removed_from_federation_is_rejected() {
     }
     idp.wait_for_fetches(later).await;
     assert!(idp.login(WIKI, later).await.is_err());
-    // Without TLS anybody on the way can say so.
+    // A 404 without TLS could be forged, and is ignored.
     assert_eq!(idp.login(SHOP, later).await.as_deref(), Ok(NEW_ACS));
     publisher.set_mdq_response(WIKI, 200, sp_metadata(WIKI, OLD_ACS, 5).text());
     later += minutes(11);
@@ -165,7 +165,7 @@ async fn queries_earlier_definition_even_if_later_one_matches() {
     }
     assert_eq!(publisher.request_count(), 2);
 
-    // Once the server has failed, nobody waits for it.
+    // Once the server has failed, logins do not wait for it.
     publisher.set_mdq_response(SHOP, 500, "");
     assert_eq!(
         idp.login(SHOP, now() + minutes(11)).await.as_deref(),
@@ -193,7 +193,7 @@ async fn concurrent_logins_share_one_lookup() {
         let idp = Arc::clone(&idp);
         async move { (id, idp.login(id, now()).await.is_ok()) }
     };
-    // The first one closes the browser.
+    // The first request is canceled.
     let first = tokio::spawn(login(WIKI));
     wait_until("it has asked", || publisher.request_count() == 1).await;
     first.abort();
@@ -244,7 +244,8 @@ async fn stale_entry_is_served_and_refreshed_in_background() {
     assert_eq!(idp.login(WIKI, later).await.as_deref(), Ok(NEW_ACS));
     assert_eq!(publisher.request_count(), 2);
 
-    // A request that the old copy would refuse waits for the new one. With a fresh copy it causes no question.
+    // A request that does not match the cached entry waits for a refresh, but only if the entry is
+    // stale.
     publisher.set_mdq_response(
         WIKI,
         200,

@@ -1,6 +1,6 @@
-//! How much time and memory a federation with 12,000 entities takes, from its publisher to the applications.
+//! Measures the time and memory needed to fetch and load a federation of 12,000 entities.
 //!
-//! `make bench-federation` runs it.
+//! Run it with `make bench-federation`.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,7 +15,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::*;
 use crate::entity::SpEntity;
 
-/// Memory is counted as in the program.
+/// Uses the same allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -23,10 +23,10 @@ const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:me
 const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
 const SIGNATURE: Namespace = Namespace::new("ds", "http://www.w3.org/2000/09/xmldsig#");
 const ENTITY_COUNT: usize = 12_000;
-/// The others are identity providers.
+/// The remaining entities are IdPs.
 const SP_COUNT: usize = 5_500;
 
-/// A certificate with a key of its own, so that no two entities shrink to one.
+/// Randomizes the key and the signature, so that the entities compress realistically.
 fn unique_certificate(number: usize) -> String {
     let certificate = Certificate::parse(OTHER_SIGNER.1).unwrap().to_base64();
     let mut der = STANDARD.decode(certificate).unwrap();
@@ -36,7 +36,7 @@ fn unique_certificate(number: usize) -> String {
     let key = der
         .windows(4)
         .position(|window| window[..3] == [2, 0x82, 1]);
-    // After the sign and the first byte of the key, which give its length.
+    // Keep the sign byte and the first byte of the modulus, which determine the key size.
     let key = key.unwrap() + 6;
     noise.fill(&mut der[key..key + 240]);
     let end = der.len();
@@ -91,7 +91,7 @@ fn write_entity(group: &mut XmlWriter, number: usize) {
     );
 }
 
-/// In a process of its own, because it needs much memory.
+/// Runs in a separate process, because it needs a lot of memory.
 #[test]
 #[ignore = "the other one starts it"]
 fn write_a_federation() {
@@ -108,7 +108,7 @@ fn write_a_federation() {
     }
 }
 
-/// Sends the files of a folder, and never has one in memory.
+/// Streams the two generated files without loading them into memory.
 async fn serve_files(folder: std::path::PathBuf) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -128,14 +128,14 @@ async fn serve_files(folder: std::path::PathBuf) -> u16 {
                 }
                 stream.write_all(&part[..read]).await.unwrap();
             }
-            // Until the other end has it all.
+            // Wait until the client has read everything.
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
     port
 }
 
-/// What the system counts for this process, in MiB: `VmRSS` at the moment, `VmHWM` at most.
+/// Returns the current (`VmRSS`) or peak (`VmHWM`) memory use of this process.
 fn memory_mib(name: &str) -> i64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap();
@@ -143,7 +143,8 @@ fn memory_mib(name: &str) -> i64 {
     number.parse::<i64>().unwrap() / 1024
 }
 
-/// `VmRSS` after three seconds. The allocator gives memory back after a second, when it is next at work.
+/// Returns `VmRSS` after three seconds. The allocator releases memory after a second, but only when
+/// it is called.
 async fn settled_memory() -> i64 {
     for _ in 0..6 {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -184,7 +185,7 @@ async fn a_large_federation_stays_within_time_and_memory() {
     rustix::thread::disable_transparent_huge_pages(true).unwrap();
     let (before, mut measurements) = (memory_mib("VmRSS"), Vec::new());
     for time in [now(), now() + minutes(61)] {
-        // Forgets the peak so far.
+        // Reset the peak.
         std::fs::write("/proc/self/clear_refs", "5").unwrap();
         let start = cpu_time_ms();
         idp.resolver.fetch_due(&idp.services, time).await;
