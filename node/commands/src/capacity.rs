@@ -1,4 +1,4 @@
-//! `castor capacity`: prints what a node makes of the peaks of all nodes.
+//! `castor capacity`: prints sizing advice, which a node derives from the peak load of all nodes.
 
 use clap::Args;
 

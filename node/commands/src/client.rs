@@ -1,4 +1,4 @@
-//! Asks a running node over its administration socket.
+//! A client for the administration socket of a running node.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -19,13 +19,13 @@ use castor_api::ErrorResponse;
 use castor_api::status::BriefStatus;
 use castor_config::{self as config, ConfigSources, DEFAULT_ADMIN_SOCKET};
 
-/// Largest answer that is read: a backup of all documents fits.
+/// Large enough for a backup of all documents.
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
-/// Time for one answer; ending many sessions takes a while.
+/// Generous, because ending many sessions is slow.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
-/// Names the socket as it does for the node itself.
+/// The variable that also sets the socket path for the node itself.
 const SOCKET_VARIABLE: &str = "CASTOR_OPS__ADMIN_SOCKET";
 
 /// The node to query.
@@ -41,7 +41,7 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// The node with this socket, or with this configuration unless it is the default one.
+    /// Selects the node by `socket`, or else by `config` unless that is the default file.
     pub(super) fn new(socket: Option<PathBuf>, config: PathBuf) -> Self {
         let is_explicit = socket.is_none() && config != Path::new(config::DEFAULT_FILE);
         Self {
@@ -51,14 +51,14 @@ impl NodeArgs {
     }
 }
 
-/// A node that answers.
+/// A blocking client for the administration API.
 pub(super) struct AdminClient {
     socket: PathBuf,
     runtime: tokio::runtime::Runtime,
 }
 
-/// The socket that was named, or that of the configuration that was named; else the one of the
-/// environment, and at last the default, without reading any configuration.
+/// Returns the socket path from `--socket`, `--config`, the environment or the default, in that
+/// order. A configuration file is read only with `--config`.
 fn resolve_socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, CommandError> {
     if let Some(socket) = &node.socket {
         return Ok(socket.clone());
@@ -69,9 +69,9 @@ fn resolve_socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf
     };
     let sources = ConfigSources {
         file: Some(file.clone()),
-        // Whoever asks may sit on a machine whose name is no node's.
+        // The host name of this machine might not be a valid node name.
         set: vec!["node.name=any".to_owned()],
-        // The file of a container is complete only with its environment.
+        // In a container, the file is incomplete without the environment.
         ..match std::env::var_os(config::FILE_VARIABLE) {
             Some(env_file) if *file == env_file => {
                 ConfigSources::with_environment(None, Vec::new())
@@ -92,28 +92,25 @@ impl AdminClient {
         Ok(Self { socket, runtime })
     }
 
-    /// Asks for something.
     pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.get_with_timeout(path, RESPONSE_TIMEOUT)
     }
 
-    /// Asks for something that must not take long.
     pub(super) fn get_with_timeout(&self, path: &str, timeout: Duration) -> anyhow::Result<Value> {
         self.request_form(Method::GET, path, String::new(), timeout)
     }
 
-    /// For other work of the same command.
+    /// Returns the runtime, so that a command can run other async work on it.
     pub(super) fn runtime(&self) -> &tokio::runtime::Runtime {
         &self.runtime
     }
 
-    /// Changes something, and says first which node is asked: the socket may be one that nobody named. `form` is what a form
-    /// would send.
+    /// Posts a URL-encoded form. It first prints which node is being changed, because the socket
+    /// may have been chosen by default.
     pub(super) fn post(&self, path: &str, form: String) -> anyhow::Result<Value> {
         self.post_with_timeout(path, form, RESPONSE_TIMEOUT)
     }
 
-    /// The same for something that takes longer.
     pub(super) fn post_with_timeout(
         &self,
         path: &str,
@@ -124,18 +121,17 @@ impl AdminClient {
         self.request_form(Method::POST, path, form, timeout)
     }
 
-    /// The same with JSON instead of a form.
+    /// Like `post`, with a JSON body.
     pub(super) fn post_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
         self.announce_node()?;
         self.send_json(path, value)
     }
 
-    /// The same when the node was named before.
+    /// Like `post_json`, without announcing the node.
     pub(super) fn send_json(&self, path: &str, value: &impl Serialize) -> anyhow::Result<Value> {
         self.send_json_with_timeout(path, value, RESPONSE_TIMEOUT)
     }
 
-    /// The same for something that must not take long.
     pub(super) fn send_json_with_timeout(
         &self,
         path: &str,
@@ -146,7 +142,7 @@ impl AdminClient {
         self.request(Method::POST, path, (JSON, body), timeout)
     }
 
-    /// Says which node is asked.
+    /// Prints the node's name and socket to standard error.
     pub(super) fn announce_node(&self) -> anyhow::Result<()> {
         let status = self.get("/admin/v1/status")?;
         let BriefStatus { node, .. } = parse_response(&status)?;
@@ -212,18 +208,18 @@ impl AdminClient {
     }
 }
 
-/// Reads an answer, which `--json` shows as it came.
+/// Deserializes a response. It is borrowed so that `--json` can still print it unchanged.
 pub(super) fn parse_response<'a, T: Deserialize<'a>>(response: &'a Value) -> anyhow::Result<T> {
     T::deserialize(response)
         .context("that node runs another release: use the `castor` binary of that node")
 }
 
-/// The node is of a release before this command.
+/// The node runs a release that predates this command.
 #[derive(Debug, thiserror::Error)]
 #[error("that node's release does not know this command: ask a newer node")]
 pub(super) struct UnsupportedByNodeError;
 
-/// Name and value pairs as a query or form.
+/// URL-encodes the pairs that have a value.
 pub(super) fn encode_form(pairs: &[(&str, Option<String>)]) -> String {
     let set = percent_encoding::NON_ALPHANUMERIC;
     let pairs = pairs.iter().filter_map(|(name, value)| {
@@ -256,7 +252,7 @@ mod tests {
         assert_eq!(resolve(&no_args, variable()), PathBuf::from("/env.sock"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("castor.toml");
-        // A name that no node may have, as a host can.
+        // An invalid node name, as a host name can be.
         std::fs::write(
             &file,
             "[node]\nname = \"A.B\"\n[ops]\nadmin_socket = \"/file.sock\"\n",

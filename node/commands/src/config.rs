@@ -94,7 +94,7 @@ fn show_running(node: &NodeArgs, json: bool) -> CommandResult {
     )
 }
 
-/// The SAML applications of a folder that nobody can sign in to, because of their metadata.
+/// Returns a warning for each SAML SP in `folder` whose metadata prevents logins.
 fn metadata_warnings(folder: &Path) -> Vec<String> {
     let files = file::scan_folder(folder).files.into_iter();
     let problems = files.filter_map(|entry| {
@@ -104,7 +104,8 @@ fn metadata_warnings(folder: &Path) -> Vec<String> {
     problems.collect()
 }
 
-/// The services that get the default look, because the settings lack their theme.
+/// Returns a warning for each service that falls back to the default theme because its own is not
+/// configured.
 fn theme_warnings(checked: &preflight::NodeInputs) -> Vec<String> {
     let themes = checked.loaded.config.web.themes.as_ref();
     let services = checked.services.registry().snapshot();
@@ -127,7 +128,7 @@ pub(super) fn run(args: ConfigArgs) -> CommandResult {
             for warning in theme_warnings(&checked) {
                 print_stderr(&format!("warning: {warning}"));
             }
-            // One application that has gone must not keep a node from being installed.
+            // Only warn: one defunct SP must not block the installation of a node.
             let unusable = metadata_warnings(checked.services.path());
             for message in &unusable {
                 print_stderr(&format!("warning: {message}"));

@@ -1,4 +1,5 @@
-//! `castor config confirm`: what is missing from users files and folders of definitions was removed on purpose.
+//! `castor config confirm`: confirms that missing users or service definitions were removed on
+//! purpose.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -73,7 +74,7 @@ fn warn_unresponsive_nodes(report: &ClusterMissingEntries) {
 }
 
 impl ConfirmArgs {
-    /// Whether the command is about `people` or `definitions`.
+    /// `kind` is `people` or `definitions`.
     fn includes_kind(&self, kind: &str) -> bool {
         match (self.people, self.definitions) {
             (true, _) => kind == USERS,
@@ -83,12 +84,12 @@ impl ConfirmArgs {
     }
 }
 
-/// What is missing, a line for each list of entries, by `people` and `definitions`.
+/// Describes the missing entries, grouped by kind.
 fn lines_by_kind(
     nodes: &[NodeMissingEntries],
     args: &ConfirmArgs,
 ) -> BTreeMap<String, Vec<String>> {
-    // Most nodes have the same files.
+    // Nodes usually have the same files, so identical reports share one line.
     let mut lines: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
     for node in nodes {
         for entry in node
@@ -110,13 +111,13 @@ fn lines_by_kind(
     by_kind
 }
 
-/// Asks for one kind after the other, and returns those that were confirmed.
+/// Prompts for each kind in turn, and returns the confirmed ones.
 fn prompt_for_kinds(
     lines: &BTreeMap<String, Vec<String>>,
     args: &ConfirmArgs,
 ) -> Result<Vec<String>, CommandError> {
     if !std::io::stdin().is_terminal() {
-        // All of it belongs into the one answer.
+        // Without a terminal, a single message has to cover all kinds.
         preview::confirm(
             &lines.values().flatten().cloned().collect::<Vec<_>>(),
             args.yes,

@@ -7,29 +7,28 @@ use std::io::Read as _;
 
 use zeroize::Zeroizing;
 
-/// What separates cells, the usual first. Without any of them, blanks do.
+/// The candidate separators, in order of preference. If none occurs, cells are separated by spaces.
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Lines in which the separator is looked for.
+/// The number of lines used to guess the separator.
 const SAMPLE_LINES: usize = 100;
-/// Appended as a last row. The library accepts an open quote at the end, and then this row is missing.
+/// Appended as an extra row to detect an unclosed quote, which the `csv` crate accepts. Such a
+/// quote swallows this row.
 const SENTINEL: &str = "\n\0";
 
 /// A row that is not empty.
 pub(crate) struct CsvRow {
-    /// Where it begins, counted from 1.
+    /// The line on which the row starts, counted from 1.
     pub(crate) line: usize,
-    /// Without blanks at their ends. They may be secrets.
+    /// The trimmed cells, which may contain secrets.
     pub(crate) cells: Vec<Zeroizing<String>>,
 }
 
-/// The line of a row with a quote that never closes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CsvError {
     #[error("line {0} has a quote that is never closed: close or remove it")]
     UnclosedQuote(usize),
 }
 
-/// The rows of a text.
 pub(crate) fn parse(text: &str) -> Result<impl Iterator<Item = CsvRow>, CsvError> {
     let declared = declared_separator(text);
     let separator = declared.unwrap_or_else(|| guess_separator(text));
@@ -59,7 +58,8 @@ fn declared_separator(text: &str) -> Option<u8> {
         .filter(u8::is_ascii)
 }
 
-/// The separator that is in the most lines, and then the most frequent one, outside quotes.
+/// Picks the separator that occurs outside quotes in the most lines. Ties go to the more frequent
+/// one.
 fn guess_separator(text: &str) -> u8 {
     let score = |separator: &u8| {
         let counts = text.lines().take(SAMPLE_LINES).map(|line| {
@@ -83,12 +83,12 @@ fn records(text: &str, separator: u8) -> impl Iterator<Item = (usize, csv::Strin
         .delimiter(separator)
         .from_reader(text.as_bytes().chain(SENTINEL.as_bytes()));
     let (mut line, mut scanned) = (1, 0);
-    // Text in memory with an ASCII separator has no errors of input or encoding.
+    // Reading from memory with an ASCII separator cannot cause I/O or encoding errors.
     reader
         .into_records()
         .map_while(Result::ok)
         .map(move |record| {
-            // The library's position is before the line ends that precede a record.
+            // The reported position is before any line breaks that precede the record.
             let position = record
                 .position()
                 .and_then(|position| usize::try_from(position.byte()).ok());

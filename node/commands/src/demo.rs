@@ -1,6 +1,4 @@
-//! Arguments of `castor demo`, and what follows from them before anything is written.
-//!
-//! Promises: contradictions are found here. Does not: touch files or ports.
+//! The arguments of `castor demo`. They are validated before the demo touches any file or port.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -56,7 +54,7 @@ pub struct DemoArgs {
     pub fill: Option<u64>,
 }
 
-/// Keys that the demo decides about itself, with what to use instead.
+/// Settings that the demo manages itself, each with the option to use instead.
 const MANAGED_SETTINGS: [(&str, &str); 18] = [
     ("node.name", ""),
     ("node.demo_folder", ""),
@@ -79,10 +77,11 @@ const MANAGED_SETTINGS: [(&str, &str); 18] = [
 ];
 
 impl DemoArgs {
-    /// Checks what arguments alone can show.
+    /// Checks that the arguments are consistent.
     ///
     /// # Errors
-    /// One line with the argument and the remedy.
+    ///
+    /// Returns one line that names the argument and the remedy.
     pub fn validate(&self) -> anyhow::Result<()> {
         for set in &self.set {
             let key = set.split('=').next().unwrap_or_default().trim();
@@ -111,12 +110,12 @@ impl DemoArgs {
         Ok(())
     }
 
-    /// Whether the front door is on loopback only.
+    /// Returns whether the demo listens on loopback only.
     pub fn is_local(&self) -> bool {
         self.listen.is_loopback()
     }
 
-    /// The name in the front door's URL and certificate.
+    /// Returns the host name for the demo's public URL and certificate.
     pub fn host_name(&self) -> String {
         match &self.host {
             Some(host) => host.clone(),
@@ -125,7 +124,7 @@ impl DemoArgs {
         }
     }
 
-    /// The same as a URL has it: an IPv6 address in brackets.
+    /// Like `host_name`, but puts an IPv6 address in brackets.
     pub fn host_in_url(&self) -> String {
         let host = self.host_name();
         match host.parse::<IpAddr>() {
@@ -134,7 +133,7 @@ impl DemoArgs {
         }
     }
 
-    /// The path below which Castor answers, from `--set http.prefix`; empty for the root.
+    /// Returns the path prefix, honoring `--set http.prefix`. It is empty for the root.
     pub fn prefix(&self) -> &str {
         let mut set = self.set.iter().filter_map(|set| set.split_once('='));
         let prefix = set.rfind(|(key, _)| key.trim() == "http.prefix");
@@ -143,7 +142,7 @@ impl DemoArgs {
         })
     }
 
-    /// Whether the nodes speak HTTPS themselves.
+    /// Returns whether the nodes serve HTTPS themselves.
     pub fn nodes_serve_tls(&self) -> bool {
         self.tls || self.no_nginx
     }

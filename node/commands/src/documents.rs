@@ -1,4 +1,5 @@
-//! What the commands for service definitions and for settings have in common: they ask a node for documents of the cluster.
+//! Reads and changes cluster documents through the administration API. The commands for service
+//! definitions and settings share this code.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -15,18 +16,18 @@ use castor_api::documents::{
 };
 use castor_util::formatting::pluralize;
 
-/// A kind of documents.
+/// A type of document, as the commands address and display it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DocumentCollection {
-    /// Its place in the administration API.
+    /// The path segment in the administration API.
     pub(super) path: &'static str,
     pub(super) singular: &'static str,
     pub(super) plural: &'static str,
-    /// What a version is shown by: the fields that have changed, or the whole value.
+    /// Whether the history shows the changed fields rather than the whole value.
     pub(super) has_fields: bool,
 }
 
-/// The definitions among the documents of the cluster.
+/// Service definitions.
 pub(super) const SERVICES: DocumentCollection = DocumentCollection {
     path: "services",
     singular: "definition",
@@ -45,7 +46,7 @@ fn document_path(kind: DocumentCollection, key: &str) -> String {
     format!("/admin/v1/documents/{}/{key}", kind.path)
 }
 
-/// A version, and the same as the node has sent it.
+/// A document version, both parsed and as raw JSON.
 #[derive(Debug)]
 pub(super) struct FetchedVersion {
     pub(super) json: Value,
@@ -68,7 +69,7 @@ fn parse_versions(values: Vec<Value>) -> anyhow::Result<Vec<FetchedVersion>> {
     versions.collect()
 }
 
-/// All that are not deleted.
+/// Returns all documents that are not deleted, and warns about conflicts.
 pub(super) fn fetch_all(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -105,7 +106,7 @@ fn fetch_versions_json(
     response.with_context(|| format!("{} {key}", kind.singular))
 }
 
-/// The versions of one, the latest first.
+/// Returns the versions of a document, newest first.
 pub(super) fn fetch_versions(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -115,7 +116,7 @@ pub(super) fn fetch_versions(
     parse_versions(parse_response::<DocumentHistory<Value>>(&response)?.versions)
 }
 
-/// The version in force, or the deletion.
+/// Returns the newest version, which may be a deletion.
 pub(super) fn fetch_latest(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -125,7 +126,8 @@ pub(super) fn fetch_latest(
     latest.with_context(|| format!("there is no {} {key}", kind.singular))
 }
 
-/// Changes some. Says which nodes get it later, and what their judges note.
+/// Submits changes. Prints any validation notes, and the nodes that have not received the changes
+/// yet.
 pub(super) fn submit_changes(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -148,7 +150,8 @@ pub(super) fn submit_changes(
     Ok(response)
 }
 
-/// Why a node would refuse these changes. One of an older release cannot tell.
+/// Returns why the node would reject these changes. An older node without the preview endpoint
+/// yields `None`.
 pub(super) fn preview_rejection(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -162,7 +165,7 @@ pub(super) fn preview_rejection(
     }
 }
 
-/// Changes some, and says how many have changed.
+/// Submits changes and prints how many documents changed.
 pub(super) fn apply_changes(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -183,7 +186,6 @@ pub(super) fn apply_changes(
     print(&format!("{summary}\n"))
 }
 
-/// Prints the versions of one.
 pub(super) fn print_history(
     client: &AdminClient,
     kind: DocumentCollection,
@@ -224,7 +226,7 @@ pub(super) fn print_history(
     print(&format_table(&rows))
 }
 
-/// The names of the fields that changed, or what happened to the whole.
+/// Lists the changed fields, or states that the document was created or deleted.
 fn summarize_change(before: Option<&str>, after: Option<&str>) -> String {
     let (before, after) = match (before, after) {
         (_, None) => return "deleted".to_owned(),
@@ -272,7 +274,7 @@ pub(super) fn restore(
     apply_changes(client, kind, &[change], json)
 }
 
-/// A value that fits into a table.
+/// Escapes a value and shortens it to fit a table cell.
 fn truncate_value(value: &str) -> String {
     let text = sanitize(value);
     match text.char_indices().nth(60) {

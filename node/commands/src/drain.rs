@@ -1,4 +1,5 @@
-//! `castor drain`, `castor resume` and `castor shutdown`: takes a node out of service and into it again, or stops all.
+//! `castor drain`, `castor resume` and `castor shutdown`: take a node out of service, put it back,
+//! or stop the whole cluster.
 
 use clap::Args;
 

@@ -1,4 +1,4 @@
-//! One HTTP request on a connection of its own, for all commands.
+//! A minimal HTTP/1 client for the commands, with one request per connection.
 
 use anyhow::bail;
 use bytes::Bytes;
@@ -9,24 +9,22 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 
-/// Largest head of an answer: a redirect repeats the address of the application.
+/// Large because a redirect contains the service URL.
 const MAX_HEADER_BYTES: usize = 64 << 10;
 
-/// A whole answer.
+/// A response whose body has been read completely.
 #[derive(Debug)]
 pub struct BufferedResponse {
-    /// The status.
     pub status: StatusCode,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Bytes,
 }
 
-/// Sends a request and reads the answer, of which the body has at most `body_max` bytes.
+/// Sends a request and reads the response. The caller is responsible for a timeout.
 ///
 /// # Errors
-/// When there is no whole answer. The caller limits the time.
+///
+/// Fails if the response is incomplete, or if its body exceeds `max_body_bytes`.
 pub async fn send<S>(
     stream: S,
     request: Request<Full<Bytes>>,
@@ -39,7 +37,7 @@ where
         .max_buf_size(MAX_HEADER_BYTES)
         .handshake(TokioIo::new(stream))
         .await?;
-    // Its errors reach the request; dropping the set ends the task.
+    // Connection errors surface through the request. Dropping the set aborts the task.
     let mut driver = JoinSet::new();
     driver.spawn(async move { drop(connection.await) });
     let (head, body) = sender.send_request(request).await?.into_parts();

@@ -1,7 +1,7 @@
-//! The commands: one file each.
+//! The `castor` command line, with one module per subcommand.
 //!
-//! Every command says in `--help` what it does, with examples. Exit codes: 0 done, 1 failed, 2 wrong
-//! usage or configuration, 3 cluster not healthy.
+//! Every command documents itself in `--help`, with examples. The exit code is 0 on success, 1 on
+//! failure, 2 for a usage or configuration error, and 3 if the cluster is unhealthy.
 
 mod accounts;
 mod audit;
@@ -100,14 +100,14 @@ enum Command {
     Manual(manual::ManualArgs),
 }
 
-/// How a command ended.
+/// A failure of a command. The variant determines the exit code.
 #[derive(Debug)]
 pub enum CommandError {
     /// Exit code 1.
     Failed(anyhow::Error),
     /// Exit code 2; one line for each problem.
     Usage(String),
-    /// Exit code 3; what there is to say has been said.
+    /// Exit code 3. The command has already printed the details.
     Unhealthy,
 }
 
@@ -123,19 +123,20 @@ impl From<std::io::Error> for CommandError {
     }
 }
 
-/// Nothing, or how the command failed.
+/// The result of running a command.
 pub type CommandResult = Result<(), CommandError>;
 
-/// The commands that are programs of their own.
+/// The commands that are implemented outside this crate.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryPoints {
     /// Runs a node.
     pub serve: fn(ConfigSources) -> CommandResult,
-    /// Runs a cluster to try things with.
+    /// Runs a demo cluster.
     pub demo: fn(demo::DemoArgs) -> CommandResult,
 }
 
-/// What `--version` prints after the name. Scripts take the version as the second word of one line.
+/// Returns what `--version` prints after the name. Scripts rely on the version being the second
+/// word of a single line.
 fn long_version() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
         format!(
@@ -147,7 +148,7 @@ fn long_version() -> &'static str {
     &TEXT
 }
 
-/// Runs the command of this process.
+/// Parses the command line and runs the command.
 pub fn main(entry_points: EntryPoints) -> ExitCode {
     // clap itself exits with 2 for wrong usage and 0 for help.
     let result = match Cli::parse().command {
@@ -198,7 +199,7 @@ pub fn main(entry_points: EntryPoints) -> ExitCode {
     }
 }
 
-/// Prints to standard output; a reader that went away (`castor … | head`) is no failure.
+/// Prints to standard output. A broken pipe, as in `castor … | head`, is not an error.
 fn print(text: &str) -> CommandResult {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
@@ -208,16 +209,15 @@ fn print(text: &str) -> CommandResult {
     }
 }
 
-/// Prints lines to standard error, each with the program's name.
+/// Prints to standard error, prefixing each line with `castor:`.
 fn print_stderr(text: &str) {
     use std::io::Write as _;
     for line in text.lines() {
-        // Nobody left to tell.
+        // A failure to write to standard error cannot be reported anywhere.
         let _ = writeln!(std::io::stderr(), "castor: {line}");
     }
 }
 
-/// Prints JSON for scripts.
 fn print_json(value: &impl serde::Serialize) -> CommandResult {
     let text = serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?;
     print(&format!("{text}\n"))

@@ -9,7 +9,7 @@ use super::table::sanitize;
 use super::{CommandResult, print, print_json};
 use castor_api::mail::TestMailResponse;
 
-/// A mail server may look at a mail for ten minutes before it answers.
+/// An SMTP server may take ten minutes to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// Tests the email that notifies users about their second factors.

@@ -1,6 +1,7 @@
-//! `castor manual DIR`, which packages are made with: man pages and completions for shells, from the help of the program.
+//! `castor manual DIR`: generates man pages and shell completions from the help texts, for
+//! packaging.
 //!
-//! Promises: a page for each command that the help shows; its examples keep their lines. Does not: compress.
+//! Every visible command gets an uncompressed man page.
 
 use std::path::{Path, PathBuf};
 
@@ -47,7 +48,7 @@ pub(super) fn run(args: &ManualArgs) -> CommandResult {
     Ok(())
 }
 
-/// The program without the commands that its help hides, which the completions would offer.
+/// Returns the command tree without hidden commands, which the completions would otherwise offer.
 fn visible_command() -> Command {
     let castor = Cli::command();
     let visible = castor.get_subcommands().filter(|sub| !sub.is_hide_set());
@@ -59,7 +60,7 @@ fn visible_command() -> Command {
         .subcommands(visible.cloned())
 }
 
-/// Writes the pages of a command and of those below it.
+/// Writes the man pages of a command and all its subcommands.
 fn write_pages(command: &Command, folder: &Path) -> std::io::Result<()> {
     let name = command
         .get_display_name()
@@ -88,7 +89,8 @@ fn render_page(command: &Command) -> std::io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// What stands below the options in the help. The library would make running text of it.
+/// Renders the text after the options, keeping the line breaks of examples. The library would
+/// reflow them.
 fn render_after_help(text: &str) -> Roff {
     let mut roff = Roff::new();
     let mut section = "";
@@ -106,7 +108,7 @@ fn render_after_help(text: &str) -> Roff {
         match line {
             "" => roff.control("PP", []),
             _ if is_example => roff.control("nf", []).text([roman(line)]).control("fi", []),
-            // The heading says it.
+            // The section heading replaces the "Examples:" line.
             _ if section == "EXAMPLES" => &mut roff,
             _ => roff.control("PP", []).text([roman(line)]),
         };

@@ -1,4 +1,5 @@
-//! `castor start-alone` and `castor factors without-quorum`: what an operator decides on one node during an outage.
+//! `castor start-alone` and `castor factors without-quorum`: overrides for a single node during an
+//! outage.
 
 use std::path::Path;
 use std::time::Duration;

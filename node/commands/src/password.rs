@@ -1,7 +1,7 @@
-//! `castor password hash`: a hash for the users file.
+//! `castor password hash`: hashes a password for the users file.
 //!
-//! The password is read from standard input, without echo when that is a terminal, and never from the
-//! arguments, which every user of the machine can see.
+//! The password is read from standard input, without echo on a terminal. It is never an argument,
+//! because all users of the machine can see those.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
@@ -15,7 +15,6 @@ use castor_authn::password::{DEFAULT_COST, hash};
 use castor_authn::unicode::to_nfc_secret;
 use castor_util::clock::Rng;
 
-/// Longest line that is read.
 const MAX_LINE_BYTES: u64 = 4096;
 
 /// Generates password hashes.
@@ -39,8 +38,8 @@ pub(super) fn run(args: &PasswordArgs) -> CommandResult {
     print(&format!("{hash}\n"))
 }
 
-/// Reads a password for a user to be made: twice on a terminal, and in the Unicode form that most devices send, whatever this
-/// one sends.
+/// Reads a new password, twice on a terminal. It is normalized to composed Unicode, which most
+/// devices send.
 pub(super) fn read_new() -> Result<Zeroizing<String>, CommandError> {
     let password = if std::io::stdin().is_terminal() {
         let first = prompt_hidden("Password: ")?;
@@ -66,7 +65,6 @@ pub(super) fn read() -> Result<Zeroizing<String>, CommandError> {
     }
 }
 
-/// Asks on the terminal, without echo.
 fn prompt_hidden(prompt: &str) -> Result<Zeroizing<String>, CommandError> {
     let terminal = std::io::stdin();
     let original = tcgetattr(&terminal).map_err(std::io::Error::from)?;

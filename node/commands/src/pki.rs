@@ -1,6 +1,6 @@
-//! `castor pki init|issue|renew`: the cluster's authority, its key ring, and node certificates.
+//! `castor pki init|issue|renew`: creates the cluster CA, the key ring and node certificates.
 //!
-//! Secrets are written with mode 0600 and never replaced without being told to.
+//! Secrets are written with mode 0600, and are overwritten only on request.
 
 use std::path::{Path, PathBuf};
 
@@ -194,7 +194,8 @@ impl IssueArgs {
     }
 }
 
-/// Refuses a node without a certificate: its name may be mistyped. Where no node has one, --out may be a folder for copies.
+/// Rejects a node that has no certificate yet, which is probably a typo. If no node has one,
+/// `--out` may be a directory for copies and any name is accepted.
 fn require_existing_certificate(args: &IssueArgs) -> Result<(), CommandError> {
     let output_node = renewal::certificate_node_name(&args.out_dir().join("node.pem"));
     let mut nodes = renewal::nodes_with_certificates(&args.dir)?;
@@ -256,7 +257,7 @@ pub(super) fn read_ca(dir: &Path) -> anyhow::Result<CertificateAuthority> {
     )?)
 }
 
-/// The cluster that an authority is for: it may issue only names below `<cluster>.castor.internal`.
+/// Extracts the cluster name from a CA's name constraint, which is `<cluster>.castor.internal`.
 pub(super) fn ca_cluster_name(certificate: &str) -> Option<String> {
     use x509_parser::extensions::GeneralName;
     let pem = castor_config::pem::PemBundle::parse(certificate).ok()?;

@@ -1,4 +1,5 @@
-//! Says what a command would do to the documents of the cluster, and asks before it replaces a definition by another one.
+//! Previews changes to cluster documents, and asks for confirmation before one service definition
+//! replaces a different one.
 
 use std::io::{BufRead as _, IsTerminal as _, Read as _, Write as _};
 
@@ -12,12 +13,11 @@ use castor_cluster::documents::SERVICE;
 use castor_services::definition::{DefinitionOutline, to_json_with_secrets};
 use castor_services::json as source;
 
-/// What becomes of a document that a command does not bring along, because it does not fit here.
+/// The status of a document that is skipped because it does not apply to this cluster.
 pub(super) const SKIPPED: &str = "left out";
-/// What becomes of a document that is newer here.
+/// The status of a document that is skipped because this cluster has a newer one.
 pub(super) const KEPT: &str = "kept";
 
-/// Longest text of a document in a list, in characters.
 const MAX_SUMMARY_CHARS: usize = 200;
 
 /// A document that a command would change.
@@ -25,16 +25,15 @@ const MAX_SUMMARY_CHARS: usize = 200;
 pub(super) struct DocumentDiff {
     pub(super) kind: String,
     pub(super) key: String,
-    /// What it says now; absent if there is none.
+    /// The current content, or `None` for a new document.
     pub(super) before: Option<String>,
-    /// What it would say; absent if it would be deleted.
+    /// The new content, or `None` for a deletion.
     pub(super) after: Option<String>,
-    /// Why it stays as it is: [`SKIPPED`] or [`KEPT`].
+    /// Set if the change will not be applied: [`SKIPPED`] or [`KEPT`].
     pub(super) skip_reason: Option<&'static str>,
 }
 
 impl DocumentDiff {
-    /// What a node foresees; `stays` says why nothing happens.
     pub(super) fn from_previews(
         previews: Vec<PlannedChange>,
         skip_reason: Option<&'static str>,
@@ -59,7 +58,7 @@ impl DocumentDiff {
         }
     }
 
-    /// Whether it says the same now. Definitions may do so in another form.
+    /// Service definitions are compared as parsed JSON, ignoring formatting.
     pub(super) fn is_unchanged(&self) -> bool {
         let normalize = |text: &Option<String>| {
             let parsed = source::parse(text.as_deref()?).ok();
@@ -71,7 +70,8 @@ impl DocumentDiff {
         self.before == self.after || before.is_some() && before == after
     }
 
-    /// Name and address of a definition, or the value of a setting.
+    /// Returns the name and URL pattern of a service definition, or the content of any other
+    /// document.
     fn summarize(&self, text: Option<&String>) -> Option<String> {
         let text = text?;
         let summary = match self.outline(text) {
@@ -80,7 +80,6 @@ impl DocumentDiff {
             }
             None => text.clone(),
         };
-        // A document of another kind may be long.
         Some(sanitize(&summary).chars().take(MAX_SUMMARY_CHARS).collect())
     }
 
@@ -89,7 +88,7 @@ impl DocumentDiff {
         parsed.as_ref().map(DefinitionOutline::from_node)
     }
 
-    /// How many of name and address of a definition would be others.
+    /// Counts how many of a definition's name and URL pattern would change.
     fn identity_differences(&self) -> usize {
         let outline = |text: &Option<String>| self.outline(text.as_deref()?);
         let (Some(before), Some(after)) = (outline(&self.before), outline(&self.after)) else {
@@ -109,7 +108,6 @@ impl DocumentDiff {
     }
 }
 
-/// A table of what would be done.
 pub(super) fn render_table(planned: &[DocumentDiff]) -> String {
     let heading = ["VERDICT", "ID", "NOW", "THEN"].map(str::to_owned);
     let mut rows = vec![heading.to_vec()];
@@ -130,7 +128,8 @@ pub(super) fn render_table(planned: &[DocumentDiff]) -> String {
     format_table(&rows)
 }
 
-/// A line for each definition that would be replaced by one that differs in at least so many of name and address.
+/// Returns a line for each definition in which at least `min_differences` of name and URL pattern
+/// would change.
 pub(super) fn replacement_warnings(
     planned: &[DocumentDiff],
     min_differences: usize,
@@ -149,7 +148,7 @@ pub(super) fn replacement_warnings(
     replaced.map(line).collect()
 }
 
-/// Asks whether this may happen. Without a terminal only `--yes` allows it.
+/// Fails unless the operator confirms. Without a terminal, `--yes` is required.
 pub(super) fn confirm(lines: &[String], yes: bool) -> Result<(), CommandError> {
     match prompt_yes_no(lines, yes)? {
         true => Ok(()),
@@ -157,7 +156,7 @@ pub(super) fn confirm(lines: &[String], yes: bool) -> Result<(), CommandError> {
     }
 }
 
-/// The same for one of several things: a no concerns only this one.
+/// Like `confirm`, but returns false if the operator declines.
 pub(super) fn prompt_yes_no(lines: &[String], yes: bool) -> Result<bool, CommandError> {
     if yes || lines.is_empty() {
         return Ok(true);

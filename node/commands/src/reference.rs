@@ -1,4 +1,4 @@
-//! Makes the reference page of all commands from their help texts.
+//! Generates the command reference from the help texts.
 
 use clap::CommandFactory as _;
 

@@ -1,8 +1,9 @@
-//! Issues the certificates of a whole cluster anew, and replaces its authority in three steps.
+//! Reissues all certificates of a cluster, and rotates its CA in three steps.
 //!
-//! Between two steps the hosts are installed, and every node trusts what every other one shows: first both authorities are
-//! trusted, then the new one issues all certificates, then the old one is forgotten. The files say which step comes next, so
-//! a step that was cut off is done again.
+//! First both CAs are trusted, then the new one issues all certificates, and then the old one is
+//! removed. The operator installs the files on all hosts after each step, and nodes at adjacent
+//! steps trust each other. The next step is derived from the files, so an interrupted step is
+//! simply repeated.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,19 +19,20 @@ use castor_util::files::{self, PRIVATE, PUBLIC};
 
 const PEM_END: &str = "-----END CERTIFICATE-----";
 
-/// The two authorities that a folder may have: of the nodes among each other, and of their HTTPS.
+/// The file stems of the CA for connections between nodes, and of the optional CA for HTTPS.
 const CA_NAMES: [&str; 2] = ["ca", "http-ca"];
 
-/// What a step has done, and what comes next.
+/// The files that a step wrote, and instructions for the operator.
 pub(super) struct CaRotationStep {
     pub(super) message: &'static str,
     pub(super) written: Vec<PathBuf>,
 }
 
-/// Takes the next step of replacing the authorities in `dir`.
+/// Performs the next step of rotating the CAs in `dir`.
 ///
 /// # Errors
-/// A file cannot be read or written. The step can be repeated.
+///
+/// Fails if a file cannot be read or written. The step can then be repeated.
 pub(super) fn advance_ca_rotation(dir: &Path, now_ms: u64) -> anyhow::Result<CaRotationStep> {
     let names = CA_NAMES
         .into_iter()
@@ -81,10 +83,11 @@ pub(super) fn advance_ca_rotation(dir: &Path, now_ms: u64) -> anyhow::Result<CaR
     Ok(CaRotationStep { message, written })
 }
 
-/// Issues every certificate below `dir` anew, for its key and its names.
+/// Reissues every certificate under `dir` with the same key and names.
 ///
 /// # Errors
-/// A file cannot be read or written.
+///
+/// Fails if a file cannot be read or written.
 pub(super) fn reissue(dir: &Path, now_ms: u64) -> anyhow::Result<Vec<PathBuf>> {
     let cluster =
         ca_cluster_name(&read_pem(&dir.join("ca.pem"))?).context("ca.pem is not a cluster CA")?;
@@ -142,7 +145,7 @@ pub(super) fn reissue(dir: &Path, now_ms: u64) -> anyhow::Result<Vec<PathBuf>> {
     Ok(written)
 }
 
-/// The files of an authority.
+/// The paths of a CA and of its successor.
 struct CaFiles {
     name: &'static str,
     certificate: PathBuf,
@@ -161,7 +164,7 @@ impl CaFiles {
         }
     }
 
-    /// The certificates that hosts trust, the one that issues first.
+    /// Returns the trusted CA certificates, with the issuing one first.
     fn read_trusted(&self) -> anyhow::Result<Vec<String>> {
         Ok(split_certificates(&read_pem(&self.certificate)?))
     }
@@ -175,7 +178,6 @@ impl CaFiles {
         self.next.iter().all(|path| path.exists())
     }
 
-    /// The new authority, made at the first call.
     fn load_or_create_next(&self, cluster: &str, now_ms: u64) -> anyhow::Result<CertifiedKeyPem> {
         let [certificate, key] = &self.next;
         if !self.has_next() {
@@ -200,7 +202,7 @@ impl CaFiles {
     }
 }
 
-/// The certificates of a PEM file, each as a text of its own.
+/// Splits a PEM bundle into single certificates.
 pub(super) fn split_certificates(pem: &str) -> Vec<String> {
     let certificates = pem
         .split_inclusive(PEM_END)
@@ -210,7 +212,7 @@ pub(super) fn split_certificates(pem: &str) -> Vec<String> {
         .collect()
 }
 
-/// These certificates and another one, at the beginning or at the end.
+/// Returns `trusted` with `next` added or moved to the start or the end.
 fn add_certificate(trusted: &[String], next: &str, first: bool) -> Vec<String> {
     let mut bundle: Vec<String> = trusted
         .iter()
@@ -221,10 +223,7 @@ fn add_certificate(trusted: &[String], next: &str, first: bool) -> Vec<String> {
     bundle
 }
 
-/// The nodes that have a folder with a certificate in `dir`.
-///
-/// # Errors
-/// The folder cannot be read.
+/// Returns the names of the subdirectories of `dir` that contain a `node.pem`.
 pub(super) fn nodes_with_certificates(dir: &Path) -> anyhow::Result<BTreeSet<String>> {
     let mut nodes = BTreeSet::new();
     for entry in std::fs::read_dir(dir).with_context(|| dir.display().to_string())? {
@@ -236,7 +235,6 @@ pub(super) fn nodes_with_certificates(dir: &Path) -> anyhow::Result<BTreeSet<Str
     Ok(nodes)
 }
 
-/// The node that a certificate is for.
 pub(super) fn certificate_node_name(certificate: &Path) -> Option<String> {
     let hosts = subject_alt_names(&read_pem(certificate).ok()?).ok()?;
     let mut nodes = hosts.iter().filter_map(|host| {
@@ -246,7 +244,7 @@ pub(super) fn certificate_node_name(certificate: &Path) -> Option<String> {
     nodes.next()
 }
 
-/// The names and addresses that a certificate is for.
+/// Returns the DNS names and IP addresses in a certificate.
 fn subject_alt_names(pem: &str) -> anyhow::Result<Vec<String>> {
     let chain = castor_config::pem::PemBundle::parse(pem)?.certificates()?;
     let der = chain.first().context("no certificate")?;
@@ -281,7 +279,7 @@ mod tests {
     use super::*;
     use castor_util::clock::Clock;
 
-    /// Whether the certificate of the node in `from` is trusted where the files of `at` are installed.
+    /// Returns whether a node with the files in `verifier` trusts the node certificate in `peer`.
     fn trusts(verifier: &Path, peer: &Path) -> bool {
         let file = |folder: &Path, name: &str| std::fs::read(folder.join(name)).unwrap();
         let (certificate, key, authority) = (

@@ -91,7 +91,7 @@ struct SessionFilterArgs {
     older_than: Option<u64>,
 }
 
-/// Seconds, or a duration as in the configuration.
+/// Parses a number of seconds, or a duration in configuration syntax.
 pub(super) fn age(text: &str) -> Result<u64, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
@@ -153,7 +153,7 @@ const COLUMNS: [Column<SessionInfo>; 6] = [
     ("HANDLE", |session| cell(&session.handle)),
     ("USER", |session| cell(&session.user)),
     ("ADDRESS", |session| match &session.offline {
-        // No browser has it.
+        // An offline session belongs to a service, and has no browser address.
         Some(client) => cell(format!("service {client}")),
         None => cell(&session.address),
     }),
@@ -181,7 +181,7 @@ fn print_list(listing: &SessionList) -> CommandResult {
     Ok(())
 }
 
-/// Everything that the node says, whatever its release.
+/// Prints all fields generically, so that it works with any release of the node.
 fn print_session(session: &Value) -> CommandResult {
     let mut out = String::new();
     for (name, value) in session.as_object().into_iter().flatten() {
@@ -216,7 +216,7 @@ fn end_sessions(
         ));
     }
     let client = AdminClient::new(node)?;
-    // One request ends as many sessions as one list shows; further requests end the rest.
+    // Each request ends at most one page of sessions, so repeat until none are left.
     pairs.push(("limit", Some("1000".to_owned())));
     let (mut ended, mut unconfirmed) = (0, 0);
     let user_exists = loop {
@@ -255,11 +255,11 @@ fn end_sessions(
     match (handle, &filter.user) {
         _ if ended > 0 => Ok(()),
         (Some(_), _) => Err(anyhow::anyhow!("no session has this handle").into()),
-        // Scripts read the number.
+        // Scripts can read the count from the JSON.
         (None, Some(_)) if json => Ok(()),
         (None, Some(user)) => {
             let user = sanitize(user);
-            // No mistake: scripts end the sessions of people who have left.
+            // Not an error, because scripts end the sessions of deprovisioned users.
             print_stderr(&match user_exists {
                 Some(false) => format!(
                     "{user} is not logged in, and was not found in any account source; check the \

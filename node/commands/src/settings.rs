@@ -1,4 +1,4 @@
-//! `castor settings`: the settings of the whole cluster.
+//! `castor settings`: manages cluster-wide settings.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,6 @@ use castor_api::documents::DocumentChangeRequest;
 use castor_config::cluster_settings::{self, input_to_toml};
 use castor_config::source::read_bounded;
 
-/// The settings among the documents of the cluster.
 pub(super) const SETTINGS: DocumentCollection = DocumentCollection {
     path: "settings",
     singular: "setting",
@@ -165,7 +164,8 @@ fn list(common: &SettingsCommonArgs) -> CommandResult {
     print(&format_table(&rows))
 }
 
-/// The node to ask about a key, unless the key is misspelt. One that a later release has set is known to the cluster.
+/// Returns a client after checking the setting's name. A name unknown to this release is accepted
+/// if the cluster has a value for it, which a later release may have set.
 fn client_for_setting(key: &str, common: &SettingsCommonArgs) -> Result<AdminClient, CommandError> {
     let client = AdminClient::new(&common.node)?;
     match cluster_settings::check_shareable(key) {

@@ -1,4 +1,4 @@
-//! Where a command finds the configuration of a node.
+//! The command-line options that select a node's configuration.
 
 use std::path::Path;
 use std::path::PathBuf;
@@ -35,12 +35,12 @@ pub(super) struct ConfigSourceArgs {
 }
 
 impl ConfigSourceArgs {
-    /// The file, this process's environment and the options.
+    /// Combines the file, the process environment and the `--set` options.
     pub(super) fn into_sources(self) -> ConfigSources {
         let is_absent = self.config == Path::new(config::DEFAULT_FILE)
             && self.config.try_exists().is_ok_and(|exists| !exists);
         let mut sources = ConfigSources::with_environment(Some(self.config), self.set);
-        // Without variables, a missing file is a mistake.
+        // The default file is optional only if settings come from the environment.
         sources
             .file
             .take_if(|_| is_absent && !sources.env.is_empty());
@@ -48,7 +48,7 @@ impl ConfigSourceArgs {
     }
 }
 
-/// Reads and checks all files.
+/// Loads the configuration, and validates all files that it refers to.
 pub(super) fn load_and_check(
     sources: &ConfigSources,
     clock: &Clock,

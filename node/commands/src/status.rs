@@ -1,4 +1,4 @@
-//! `castor status`: shows the node and what it knows of its cluster.
+//! `castor status`: shows the state of a node and its view of the cluster.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,10 @@ use castor_api::status::{
     BootstrapInfo, BriefStatus, LinkStatus, MemberStatus, NodeStatus, node_sort_key,
 };
 
-/// A table of more peers gets a summary.
+/// With more nodes than this, the output is summarized.
 const SUMMARY_THRESHOLD: usize = 8;
-/// From this lag on the summary names a peer, seconds. Changes take a third of a second at most while nothing is wrong.
+/// The summary lists peers with at least this lag. In a healthy cluster, the lag stays within a
+/// third of a second.
 const LAG_THRESHOLD_SECS: f64 = 1.0;
 
 /// Shows the status of this node and its cluster. Exits with 3 if a member is not ready or a seed
@@ -37,7 +38,7 @@ pub(super) struct StatusArgs {
 
 pub(super) fn run(args: &StatusArgs) -> CommandResult {
     let response = AdminClient::new(&args.node)?.get("/admin/v1/status")?;
-    // The socket of the help desk does not show the cluster.
+    // The help desk socket does not expose the cluster status.
     if let Some(restriction) = parse_response::<BriefStatus>(&response)?.scope {
         return Err(anyhow::anyhow!("{}", sanitize(&restriction)).into());
     }
@@ -53,7 +54,6 @@ pub(super) fn run(args: &StatusArgs) -> CommandResult {
     }
 }
 
-/// The progress of a node that fills itself.
 fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
     if let Some(reason) = bootstrap.explain_block() {
         return format!("waiting: {reason}. {}\n", bootstrap.remedy());
@@ -71,7 +71,7 @@ fn format_bootstrap(bootstrap: &BootstrapInfo) -> String {
     )
 }
 
-/// What the node does not reach, and what follows from that.
+/// Lists unreachable seeds and voters, and the consequences.
 fn format_connectivity(status: &NodeStatus) -> String {
     let mut out = String::new();
     if let Some(state @ ("minority" | "isolated")) = status.connectivity.as_deref() {
@@ -122,7 +122,7 @@ fn format_connectivity(status: &NodeStatus) -> String {
     out
 }
 
-/// Who reaches whom. Of many nodes, only the missing links are listed.
+/// Renders the reachability matrix. For a large cluster, it lists only the broken links.
 fn format_links(status: &NodeStatus) -> String {
     let matrix = status.link_matrix();
     if status.reaches.is_none() || matrix.len() < 2 {
@@ -160,7 +160,7 @@ fn format_links(status: &NodeStatus) -> String {
     format!("\n{header}{}", rows.collect::<String>())
 }
 
-/// The build of the node, and the peers that have another one.
+/// Shows the node's build, and the peers whose build differs.
 fn format_builds(status: &NodeStatus) -> String {
     let Some(local) = &status.build else {
         return String::new();
@@ -178,7 +178,6 @@ fn format_builds(status: &NodeStatus) -> String {
     sanitize(&format!("build: {local}{}", others.collect::<String>())) + "\n"
 }
 
-/// How many tickets the node has, and their size.
 fn format_tickets(status: &NodeStatus) -> String {
     let tickets: Vec<String> = status
         .tickets
@@ -280,7 +279,8 @@ fn format_members(members: &[MemberStatus]) -> String {
     out
 }
 
-/// How many peers are ready, and which are not. It stands below the table, whose top may have left the screen.
+/// Counts the healthy peers and lists the others. It goes below the table, whose top may have
+/// scrolled off the screen.
 fn format_summary(members: &[MemberStatus]) -> String {
     let mut unhealthy: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for peer in members {

@@ -1,12 +1,12 @@
-//! Prints tables for people.
+//! Formats tables and values for the terminal.
 
 use serde::Serialize;
 use serde_json::Value;
 
-/// Cells are not padded beyond this many characters; the standard library panics at 65,536.
+/// Limits padding, because `format!` panics at a width of 65,536.
 const MAX_COLUMN_WIDTH: usize = 1000;
 
-/// Rows of cells, each column as wide as its widest cell; the first row is the heading.
+/// Aligns rows of cells in columns. The first row is the header.
 pub(super) fn format_table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
@@ -30,7 +30,7 @@ pub(super) fn format_table(rows: &[Vec<String>]) -> String {
     out
 }
 
-/// A part of an answer as a cell.
+/// Formats a field of an API response as a table cell.
 pub(super) fn cell(value: impl Serialize) -> String {
     match serde_json::to_value(value).unwrap_or_default() {
         Value::Null => "-".to_owned(),
@@ -45,7 +45,7 @@ pub(super) fn cell(value: impl Serialize) -> String {
     }
 }
 
-/// A moment from a node, without its fraction of a second.
+/// Removes the fractional seconds from an RFC 3339 timestamp in UTC.
 pub(super) fn format_timestamp(text: &str) -> String {
     match text.split_once('.') {
         Some((seconds, _)) => sanitize(&format!("{seconds}Z")),
@@ -53,8 +53,7 @@ pub(super) fn format_timestamp(text: &str) -> String {
     }
 }
 
-/// Escapes control characters: a stranger may have chosen parts of the text, which must not change
-/// the terminal.
+/// Escapes control characters, so that untrusted text cannot send escape sequences to the terminal.
 pub(super) fn sanitize(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -67,10 +66,10 @@ pub(super) fn sanitize(text: &str) -> String {
     out
 }
 
-/// A heading, and the cell of each row below it.
+/// A column header, and the function that produces its cell for an item.
 pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
-/// A table with a row for each of these.
+/// Renders a table with one row per item.
 pub(super) fn render<T>(columns: &[Column<T>], items: &[T]) -> String {
     let mut rows = vec![
         columns

@@ -336,7 +336,6 @@ fn commands_page_is_current() {
     assert_page_is_current("reference/cli.md", &reference::render_markdown());
 }
 
-/// Every configuration in the documentation is accepted.
 #[test]
 fn documented_configurations_are_valid() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
@@ -345,7 +344,7 @@ fn documented_configurations_are_valid() {
         let text = std::fs::read_to_string(docs.join(page)).unwrap();
         for block in text.split("```toml\n").skip(1) {
             let toml = block.split("```").next().unwrap();
-            // This is a users file, which the test next to its reader checks.
+            // This is a users file, which has its own test next to its parser.
             if toml.starts_with("[[user]]") {
                 continue;
             }

@@ -8,7 +8,7 @@ use castor_services::RegisteredService;
 use castor_upstream::hook::{self, HookEvent, HookRequest, HookVerdict};
 use castor_user::{HookScope, User};
 
-/// What a call has in common with the next one.
+/// The parameters shared by all hook calls of one test login.
 #[derive(Clone, Copy)]
 pub(super) struct HookTest<'a> {
     pub(super) config: &'a Config,
@@ -24,7 +24,7 @@ pub(super) struct HookTest<'a> {
 pub(super) struct HookReport {
     /// One line for each call.
     pub(super) outcomes: Vec<String>,
-    /// Whether the login would end there.
+    /// Whether the hook would stop the login.
     pub(super) is_refused: bool,
 }
 

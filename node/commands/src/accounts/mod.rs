@@ -1,8 +1,8 @@
-//! `castor accounts test`: shows step by step what the configured handlers know of a person, and what applications
-//! would learn.
+//! `castor accounts test`: shows what each authentication handler knows about a user, and what a
+//! service would receive.
 //!
-//! The password is read from standard input and goes only to the handlers; it is never written anywhere. [`upstream`] tries
-//! another provider instead.
+//! The password is read from standard input, sent only to the handlers, and never written anywhere.
+//! [`upstream`] tests an external IdP instead.
 
 mod hook;
 mod upstream;
@@ -90,7 +90,7 @@ struct TestArgs {
     json: bool,
 }
 
-/// The handlers, in the order in which they are asked.
+/// The authentication handlers, in query order.
 struct AuthnHandlers<'a> {
     users: Option<&'a FileAuthenticator>,
     databases: &'a [SqlAuthenticator],
@@ -98,34 +98,32 @@ struct AuthnHandlers<'a> {
     rest: Option<&'a RestAuthenticator>,
 }
 
-/// The answer of one handler.
+/// The response of one authentication handler.
 struct HandlerResult {
     handler: &'static str,
     /// The result, in a few words.
     outcome: String,
     is_unknown_user: bool,
-    /// Whether the directory did not answer the question.
+    /// Whether the LDAP request failed.
     is_unavailable: bool,
-    /// The entry in a directory.
+    /// The DN of the user's LDAP entry.
     dn: Option<String>,
     stored_name: Option<String>,
-    /// The person, if they can sign in.
+    /// Set if the user can log in.
     account: Option<Account>,
 }
 
 const NO_SUCH_USER: &str = "no such user";
 
-/// The answers of all handlers.
 #[derive(Default)]
 struct AccountTestReport {
     handlers: Vec<HandlerResult>,
     /// The other account sources that have the user's name.
     conflicts: Vec<&'static str>,
-    /// Sources of attributes, each with its result.
+    /// The name and result of each attribute source.
     sources: Vec<(&'static str, String)>,
-    /// A source that is required did not answer.
     required_source_failed: bool,
-    /// Directories and sources that cannot be asked, each with the reason and the remedy.
+    /// An error message for each handler or attribute source that could not be opened.
     unusable: Vec<String>,
     user: Option<(User, &'static str)>,
     service: Option<(String, DryRunResult)>,
@@ -179,7 +177,7 @@ pub(super) fn run(args: &AccountsArgs) -> CommandResult {
     )?;
     if config.hook.url.is_some() && report.user.is_some() {
         runtime.block_on(call_hook(args, config, &mut report))?;
-        // The rules of the service see the attributes of the hook.
+        // Evaluate again, because the service's rules also see the hook's attributes.
         report.service = evaluate_service(
             args,
             config,
@@ -222,7 +220,6 @@ async fn call_hook(
     Ok(())
 }
 
-/// Why outbound requests cannot be made.
 #[derive(Debug, thiserror::Error)]
 enum OutboundSetupError {
     #[error(transparent)]
@@ -241,7 +238,8 @@ fn open_outbound(config: &Config) -> Result<OutboundClient, OutboundSetupError> 
     ))
 }
 
-/// What the application of `--service` makes of a person, with their handler if one knows them. `url` is `None` with `--saml`.
+/// Evaluates the rules of `--service` for a user. `account` holds the user and handler, if the user
+/// was found. `url` is `None` with `--saml`.
 fn evaluate_service(
     args: &TestArgs,
     config: &Config,
@@ -264,7 +262,8 @@ fn evaluate_service(
     Ok(Some((service.clone(), service_match)))
 }
 
-/// What can be opened: a missing password of one directory must not hide what the others say.
+/// Moves the errors to `unusable`, so that one broken source does not hide the results of the
+/// others.
 fn collect_usable<T>(
     opened: impl Iterator<Item = Result<T, impl ToString>>,
     unusable: &mut Vec<String>,
@@ -278,7 +277,7 @@ fn collect_usable<T>(
         .collect()
 }
 
-/// The users file; `None` if there is none yet, as before a cluster is set up.
+/// Returns `None` if the file does not exist, as is normal before a cluster is set up.
 pub(super) fn open_users_file(config: &Config) -> Result<Option<FileAuthenticator>, CommandError> {
     let path = config.authn.file.path.clone();
     if matches!(path.try_exists(), Ok(false)) {
@@ -339,7 +338,8 @@ async fn query_all(
     let mut chain = Vec::from_iter(handlers.users.map(|handler| handler as &dyn Authenticator));
     chain.extend(external.iter().map(|(handler, _)| *handler));
     for (handler, directory) in external {
-        // As at a login: the handler that knows the name decides, and no other one gets the password.
+        // As in a real login, the first handler that knows the name decides, and later ones never
+        // see the password.
         if report
             .handlers
             .last()
@@ -445,7 +445,7 @@ async fn query_handler(
 }
 
 impl HandlerResult {
-    /// Refuses the account if a login would find its name taken.
+    /// Rejects the account, as a login would, if its name belongs to another user.
     async fn reject_if_name_taken(
         &mut self,
         chain: &[&dyn Authenticator],
@@ -573,7 +573,7 @@ fn humanize(code: &str) -> String {
 }
 
 impl AccountTestReport {
-    /// Why the person cannot sign in.
+    /// Returns why the user cannot log in, if that is the case.
     fn failure_reason(&self, name: &str) -> Option<String> {
         match (&self.user, &self.service) {
             (None, _) if self.handlers.iter().any(|result| result.is_unavailable) => Some(format!(

@@ -1,6 +1,8 @@
-//! `castor accounts test --upstream`: the operator signs in at another provider, and sees what that sends and who it would be.
+//! `castor accounts test --upstream`: the operator logs in at an external IdP, and sees the
+//! attributes it sends and the resulting user.
 //!
-//! The running node does the work, and keeps the result under the random id in the link. Nobody is signed in to Castor.
+//! The running node handles the login and stores the result under the random id in the link. No SSO
+//! session is created.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -23,9 +25,7 @@ use castor_util::clock::{Rng, monotonic};
 use castor_util::formatting::to_hex;
 use castor_util::percent::encode;
 
-/// How long the command waits, in minutes.
 const TIMEOUT_MINUTES: u64 = 10;
-/// The pause between two questions to the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(
@@ -104,7 +104,7 @@ pub(super) fn run(
     })
 }
 
-/// The provider with this name, if people can be sent there.
+/// Fails if the IdP is unknown, or if some nodes are too old to support external IdPs.
 fn find_usable_idp<'a>(
     list: &'a UpstreamList,
     name: &str,
@@ -162,7 +162,7 @@ fn wait_for_result(
     }
 }
 
-/// The person as their session would have them.
+/// Builds the user as it would be stored in the session.
 fn build_user(trial: &UpstreamTrial, provider: &str) -> Option<User> {
     let mut user = User::from(Account {
         name: UserName::from_stored(trial.user.clone()?),
@@ -186,7 +186,7 @@ fn render_text(trial: &UpstreamTrial, provider: &str) -> String {
         }
     };
     let mut out = String::new();
-    // Otherwise the answer was refused before anybody read it.
+    // Otherwise the response was rejected before its attributes were read.
     if trial.user.is_some() || !trial.sent.is_empty() {
         let _ = write!(
             out,

@@ -1,4 +1,4 @@
-//! Follows a growing file, even when it is renamed and a new one takes its place.
+//! Follows a growing file across rotation and truncation.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -11,9 +11,9 @@ use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 
 use super::lines::MAX_LINE_BYTES;
 
-/// How far before the end the first lines are looked for, in bytes.
+/// How far back from the end of the file to search for the initial lines.
 const MAX_LOOKBACK_BYTES: u64 = 1 << 20;
-/// How often the file is checked when the system reports no change.
+/// How often the file is checked in the absence of notifications.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A file and the position up to which it was read.
@@ -24,7 +24,7 @@ pub(super) struct FileFollower {
     offset: u64,
     /// The beginning of a line whose end has not been written yet.
     partial_line: Vec<u8>,
-    /// The line is too long, and the rest of it is skipped.
+    /// Set while the rest of an overlong line is being skipped.
     skipping_line: bool,
 }
 
@@ -50,7 +50,7 @@ impl FileFollower {
         })
     }
 
-    /// Passes on every new complete line.
+    /// Calls `on_line` for every new complete line.
     pub(super) fn poll(
         &mut self,
         on_line: &mut dyn FnMut(&[u8]) -> io::Result<()>,
@@ -70,11 +70,11 @@ impl FileFollower {
         Ok(())
     }
 
-    /// The file that has replaced this one, or this one when it was truncated.
+    /// Opens the path again if the file has been rotated or truncated.
     fn open_replacement(&self) -> io::Result<Option<File>> {
         let file = match File::open(&self.path) {
             Ok(file) => file,
-            // Between the renaming and the creation of the new file there is none.
+            // During rotation, the path briefly does not exist.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -134,8 +134,8 @@ impl FileFollower {
     }
 }
 
-/// The position of the last `lines` lines in `tail`; a line whose beginning is missing does not
-/// count.
+/// Returns the offset of the last `lines` complete lines in `tail`. If `is_truncated`, the first
+/// line is treated as incomplete.
 fn last_lines_offset(tail: &[u8], lines: usize, is_truncated: bool) -> usize {
     let complete_len = tail
         .iter()
@@ -150,7 +150,7 @@ fn last_lines_offset(tail: &[u8], lines: usize, is_truncated: bool) -> usize {
         .take(complete_len)
         .filter(|(_, b)| **b == b'\n');
     let ends: Vec<usize> = ends.map(|(index, _)| index + 1).collect();
-    // The line before them ends where they begin.
+    // The requested lines start at the end of the preceding line.
     match ends.len().checked_sub(lines + 1) {
         Some(index) => ends.get(index).copied().unwrap_or(complete_len),
         None if is_truncated => ends.first().copied().unwrap_or(complete_len),
@@ -158,16 +158,14 @@ fn last_lines_offset(tail: &[u8], lines: usize, is_truncated: bool) -> usize {
     }
 }
 
-/// Reports changes in the folder of a file.
 pub(super) struct DirectoryWatcher {
     changed: Receiver<()>,
-    /// Kept, so that the channel stays open without a watcher.
+    /// Keeps the channel open when there is no watcher.
     _sender: SyncSender<()>,
     _watcher: Option<RecommendedWatcher>,
 }
 
-/// Watches the folder of `path`; where the system does not support this, the file is checked every
-/// second.
+/// Falls back to polling if the system does not support notifications.
 pub(super) fn watch_parent_directory(path: &Path) -> DirectoryWatcher {
     let (idle_sender, changed) = sync_channel(1);
     let sender = idle_sender.clone();
@@ -196,7 +194,7 @@ pub(super) fn watch_parent_directory(path: &Path) -> DirectoryWatcher {
 impl DirectoryWatcher {
     /// Waits for a change, a second at most.
     pub(super) fn wait(&self) {
-        // In both cases, check the file again.
+        // The caller checks the file after a timeout too.
         let _ = self.changed.recv_timeout(POLL_INTERVAL);
     }
 }

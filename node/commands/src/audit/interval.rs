@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// From one time up to, but not including, another one, in milliseconds since the Unix epoch.
+/// A half-open time range, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReportInterval {
     pub(super) from_ms: i64,
@@ -14,8 +14,8 @@ pub(super) struct ReportInterval {
 }
 
 impl ReportInterval {
-    /// The interval that `--from` and `--to` describe. Without `--to` it ends today; without
-    /// `--from` it has only the last day.
+    /// Parses `--from` and `--to`. The interval ends today by default, and without `--from` covers
+    /// only its last day.
     pub(super) fn from_args(
         from: Option<&str>,
         to: Option<&str>,
@@ -28,7 +28,7 @@ impl ReportInterval {
         Self::parse(&from, &to)
     }
 
-    /// Reads `--from` and `--to`; a day as `to` is included.
+    /// Parses both bounds. If `to` is a day, that whole day is included.
     pub(super) fn parse(from: &str, to: &str) -> Result<Self, String> {
         let (start, _) = parse_bounds(from).ok_or_else(|| invalid_time_message("--from", from))?;
         let (_, end) = parse_bounds(to).ok_or_else(|| invalid_time_message("--to", to))?;
@@ -41,7 +41,7 @@ impl ReportInterval {
         })
     }
 
-    /// The part before `now_ms`, and whether anything was cut off.
+    /// Returns the part before `now_ms`, and whether anything was cut off.
     pub(super) fn truncate_at(self, now_ms: i64) -> (Option<Self>, bool) {
         let to_ms = self.to_ms.min(now_ms);
         let part = (self.from_ms < to_ms).then_some(Self { to_ms, ..self });
@@ -56,13 +56,13 @@ impl ReportInterval {
         self.to_ms.saturating_sub(self.from_ms).max(1)
     }
 
-    /// The average per day of `total`.
+    /// Converts `total` to a daily average.
     pub(super) fn per_day(self, total: u64) -> f64 {
         let per_ms = total as f64 / self.length_ms() as f64;
         per_ms * DAY_MS as f64
     }
 
-    /// The length, for people.
+    /// Formats the length in days, with at most two decimals.
     pub(super) fn format_days(self) -> String {
         let days = self.length_ms() as f64 / DAY_MS as f64;
         let text = format!("{days:.2}");
@@ -76,7 +76,7 @@ fn invalid_time_message(option: &str, text: &str) -> String {
     )
 }
 
-/// The beginning and the end of the day or time in `text`.
+/// Returns the start and end of a day. For an exact time, both are equal.
 fn parse_bounds(text: &str) -> Option<(i64, i64)> {
     if text.len() == "2026-10-01".len() {
         let day: Date = text.parse().ok()?;
@@ -91,7 +91,7 @@ fn parse_bounds(text: &str) -> Option<(i64, i64)> {
     Some((ms, ms))
 }
 
-/// A time, for people and programs.
+/// Formats a time as RFC 3339.
 pub(super) fn format_time(time_ms: i64) -> String {
     Timestamp::from_millisecond(time_ms).map_or_else(|_| "-".to_owned(), |t| t.to_string())
 }

@@ -1,4 +1,4 @@
-//! Reads files line by line with limited memory, and shows the progress.
+//! Reads files line by line in bounded memory, and shows the progress.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -11,12 +11,10 @@ use anyhow::Context as _;
 use super::super::CommandError;
 use super::display_path;
 
-/// Longest line that is read, in bytes. A node's own lines are below 16 KiB.
+/// Lines written by a node are below 16 KiB.
 pub(super) const MAX_LINE_BYTES: usize = 64 * 1024;
-/// How many bytes are read between two updates of the progress.
 const PROGRESS_INTERVAL_BYTES: u64 = 64 << 20;
 
-/// What was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuditLine<'a> {
     /// A line without its newline.
@@ -25,7 +23,7 @@ pub(super) enum AuditLine<'a> {
     TooLong,
 }
 
-/// Reads all files, one after the other.
+/// Calls `on_line` for each line of each file, in order.
 pub(super) fn read_all(
     files: &[PathBuf],
     on_line: &mut dyn FnMut(AuditLine<'_>),
@@ -63,7 +61,7 @@ pub(super) fn read_all(
     Ok(())
 }
 
-/// gzip, zstd, xz, bzip2.
+/// Detects gzip, zstd, xz and bzip2.
 fn is_compressed(head: &[u8]) -> bool {
     let magic: [&[u8]; 4] = [
         &[0x1f, 0x8b],
@@ -125,7 +123,7 @@ fn read_lines(
     Ok(())
 }
 
-/// The progress, shown on a terminal only.
+/// A progress indicator in bytes, shown only on a terminal.
 struct ProgressIndicator {
     total: u64,
     read: u64,
@@ -148,7 +146,7 @@ impl ProgressIndicator {
         if self.is_enabled && self.read - self.last_reported >= PROGRESS_INTERVAL_BYTES {
             self.last_reported = self.read;
             let mib = |bytes: u64| bytes >> 20;
-            // It does not matter when the terminal is gone.
+            // Progress output is best effort.
             let _ = write!(
                 io::stderr(),
                 "\rcastor: {} of {} MiB",
@@ -192,7 +190,7 @@ mod tests {
                     });
                 };
                 read_lines(&mut reader, &mut on_line, &mut ProgressIndicator::new(0)).unwrap();
-                // Empty lines in several pieces are not reported; they mean nothing.
+                // Callers ignore empty lines, so they are not compared.
                 lengths.retain(|l| *l != 0);
                 let expected: Vec<_> = expected.iter().copied().filter(|l| *l != 0).collect();
                 assert_eq!(lengths, expected, "{capacity}");

@@ -1,8 +1,9 @@
-//! `castor audit report|tail|why`: counts audit events, follows them, and says why requests were refused.
+//! `castor audit report|tail|why`: counts audit events, follows them, and explains why requests
+//! were refused.
 //!
-//! The first two read files of JSON lines as the node writes them: those on the command line, or the one
-//! that the configuration names. Neither asks a running node, so a report also works with the files
-//! of a node that is gone. The last asks a node.
+//! `report` and `tail` read the JSON lines files given on the command line, or the configured one.
+//! They need no running node, so they also work on the files of a node that is gone. `why` queries
+//! a node.
 
 mod follow;
 mod interval;
@@ -114,7 +115,6 @@ pub(super) fn run(args: AuditArgs) -> CommandResult {
     }
 }
 
-/// The file that the configuration names.
 fn configured_audit_file(source: ConfigSourceArgs) -> Result<PathBuf, CommandError> {
     let loaded = config::load(&source.into_sources())
         .map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -187,7 +187,7 @@ impl EventFilter {
     }
 }
 
-/// The output for a line; `None` when the filter excludes it.
+/// Returns `None` if the filter excludes the line.
 fn format_line(line: &[u8], filter: &EventFilter, json: bool) -> Option<String> {
     let text = String::from_utf8_lossy(line);
     let Ok(event) = serde_json::from_str::<Value>(&text) else {
@@ -206,8 +206,8 @@ fn format_line(line: &[u8], filter: &EventFilter, json: bool) -> Option<String> 
     Some(sanitize(&fields.join(" ")))
 }
 
-/// The JSON as it was, with escapes for the control characters beyond ASCII, which could change the
-/// terminal. JSON cannot contain the others.
+/// Escapes the control characters that JSON allows unescaped, because a terminal could interpret
+/// them.
 fn escape_json_controls(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
     for c in json.chars() {
@@ -252,7 +252,6 @@ fn write_line(text: &str) -> std::io::Result<()> {
     out.flush()
 }
 
-/// A path as people read it.
 fn display_path(path: &Path) -> String {
     path.display().to_string()
 }

@@ -1,5 +1,5 @@
-//! Prints the counts: the nine rows that operators of CAS compare, the other actions, and the
-//! nodes.
+//! Renders the audit report: the nine standard CAS actions that operators compare, the other
+//! actions, and the nodes.
 
 use serde_json::{Map, Value, json};
 
@@ -9,10 +9,8 @@ use super::tally::{AuditTally, EventGap, NodeTally};
 use castor_ops::audit::AuditAction;
 use castor_util::formatting::pluralize;
 
-/// Most silent intervals that are listed for one node.
 const MAX_GAPS_PER_NODE: usize = 5;
 
-/// With commas between the thousands.
 pub(super) fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
@@ -25,7 +23,7 @@ pub(super) fn format_thousands(number: u64) -> String {
     out
 }
 
-/// An average for people: a whole number, but never 0 when there were events.
+/// Rounds to a whole number, but never shows a nonzero average as 0.
 fn format_average(per_day: f64) -> String {
     if per_day > 0.0 && per_day < 0.5 {
         return "<1".to_owned();
@@ -34,7 +32,6 @@ fn format_average(per_day: f64) -> String {
     format_thousands(rounded)
 }
 
-/// Aligns a column to the right, as is usual for numbers.
 fn align_right(rows: &mut [Vec<String>], column: usize) {
     let cells = rows.iter().filter_map(|row| row.get(column));
     let width = cells.map(|c| c.chars().count()).max().unwrap_or(0);
@@ -52,7 +49,7 @@ fn header_row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
-/// The actions outside the nine rows that have events.
+/// Returns the nonzero totals of actions other than the nine standard ones.
 fn other_action_totals(tally: &AuditTally) -> Vec<(AuditAction, u64)> {
     let actions = AuditAction::ALL.iter().map(|(action, _)| *action);
     let others = actions.filter(|action| !AuditAction::REPORTED.contains(action));
@@ -60,7 +57,6 @@ fn other_action_totals(tally: &AuditTally) -> Vec<(AuditAction, u64)> {
     totals.filter(|(_, total)| *total > 0).collect()
 }
 
-/// The report for people.
 pub(super) fn render_text(tally: &AuditTally) -> String {
     let mut rows = vec![header_row(&["EVENT", "TOTAL", "PER DAY"])];
     rows.extend(
@@ -112,7 +108,7 @@ pub(super) fn render_text(tally: &AuditTally) -> String {
     )
 }
 
-/// As `count_of`, with the number in groups of three.
+/// Formats a count with thousands separators, followed by the matching noun.
 fn format_count(count: u64, singular: &str, plural: &str) -> String {
     format!(
         "{} {}",
@@ -125,8 +121,8 @@ fn with_day_unit(number: &str) -> String {
     format!("{number} {}", if number == "1" { "day" } else { "days" })
 }
 
-/// Reasons to doubt the counts: nodes without lines or with silent intervals, and lines that are
-/// not events.
+/// Returns signs that the counts are incomplete, such as nodes with gaps or no events, and
+/// malformed lines.
 pub(super) fn collect_warnings(tally: &AuditTally) -> Vec<String> {
     let mut warnings = Vec::new();
     if tally.nodes.is_empty() {
@@ -188,7 +184,6 @@ fn describe_gap(tally: &AuditTally, node: &NodeTally, gap: &EventGap) -> String 
     }
 }
 
-/// The report for programs.
 pub(super) fn render_json(tally: &AuditTally) -> Value {
     let event = |action: AuditAction, total: u64| {
         json!({

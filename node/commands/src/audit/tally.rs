@@ -1,7 +1,8 @@
-//! Counts events by action, by node, and by time step, so that silent intervals show.
+//! Counts events by action, by node, and by time bucket, so that gaps in a node's log can be
+//! detected.
 //!
-//! The memory depends on the number of nodes and time steps, never on the number of lines, and
-//! lines may come in any order.
+//! Memory use depends on the number of nodes and buckets, not on the number of lines. Lines may
+//! come in any order.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -13,22 +14,17 @@ use super::interval::ReportInterval;
 use super::lines::AuditLine;
 use castor_ops::audit::AuditAction;
 
-/// Most nodes that are counted separately; a cluster has thirty at most, but nodes get new names over
-/// the years.
+/// A cluster has at most 30 nodes, but their names change over the years.
 const MAX_NODES: usize = 64;
-/// Names of unknown actions that are kept.
 const MAX_UNKNOWN_ACTIONS: usize = 20;
-/// Longest name of an unknown action that is kept, in characters.
 const MAX_ACTION_NAME_CHARS: usize = 64;
-/// Most time steps in an interval.
 const MAX_BUCKETS: i64 = 10_000;
-/// The shortest time step.
 const MIN_BUCKET_MS: i64 = 60_000;
-/// A node that records nothing counts as silent from this many events on, the average of the other
-/// nodes.
+/// A gap is reported if the other nodes recorded at least this many events each, on average, during
+/// it.
 const MIN_GAP_EVENTS: u64 = 50;
 
-/// The parts of a line that are read.
+/// The fields of an audit event that the report needs.
 #[derive(Deserialize)]
 struct EventFields<'a> {
     #[serde(borrow)]
@@ -39,7 +35,7 @@ struct EventFields<'a> {
     node: Cow<'a, str>,
 }
 
-/// What one node recorded.
+/// The event counts of one node.
 #[derive(Clone, Debug)]
 pub(super) struct NodeTally {
     /// Events in the interval, in the order of [`Action::ALL`].
@@ -56,7 +52,6 @@ pub(super) struct NodeTally {
 pub(super) struct EventGap {
     pub(super) from_ms: i64,
     pub(super) to_ms: i64,
-    /// Events of the other nodes.
     pub(super) peer_events: u64,
 }
 
@@ -69,9 +64,9 @@ pub(super) struct AuditTally {
     pub(super) nodes: BTreeMap<String, NodeTally>,
     /// Actions that this version does not know, in the interval.
     pub(super) unknown: BTreeMap<String, u64>,
-    /// Events of further unknown actions.
+    /// Events with unknown actions that did not fit into `unknown`.
     pub(super) unknown_overflow: u64,
-    /// Lines that are no event.
+    /// Lines that are not valid events.
     pub(super) malformed: u64,
     /// Events before or after the interval.
     pub(super) out_of_range: u64,
@@ -82,7 +77,7 @@ pub(super) struct AuditTally {
 }
 
 impl AuditTally {
-    /// Counts the events in `interval`; `expected` nodes are reported even without lines.
+    /// Creates an empty tally. The `expected` nodes are reported even if they have no events.
     pub(super) fn new(interval: ReportInterval, expected: &[String]) -> Result<Self, String> {
         let bucket_ms = interval.length_ms().saturating_div_ceil(MAX_BUCKETS);
         let names = AuditAction::ALL.iter().enumerate();
@@ -109,7 +104,6 @@ impl AuditTally {
         Ok(tally)
     }
 
-    /// Counts one line.
     pub(super) fn add_line(&mut self, line: AuditLine<'_>) {
         let AuditLine::Complete(text) = line else {
             self.malformed += 1;
@@ -161,7 +155,7 @@ impl AuditTally {
         }
     }
 
-    /// The node of this name; `None` when there are too many.
+    /// Returns the tally of a node, creating it if needed, or `None` if there are too many nodes.
     fn node_entry(&mut self, name: &str) -> Option<&mut NodeTally> {
         if !self.nodes.contains_key(name) {
             if self.nodes.len() >= MAX_NODES {
@@ -182,7 +176,6 @@ impl AuditTally {
         self.nodes.get_mut(name)
     }
 
-    /// How often `action` happened.
     pub(super) fn total(&self, action: AuditAction) -> u64 {
         let index = self.action_indexes.get(action.name());
         index
@@ -191,14 +184,13 @@ impl AuditTally {
             .unwrap_or(0)
     }
 
-    /// Events in the interval.
+    /// Returns the number of events in the interval.
     pub(super) fn event_count(&self) -> u64 {
         let unknown: u64 = self.unknown.values().sum();
         self.totals.iter().sum::<u64>() + unknown + self.unknown_overflow
     }
 
-    /// The intervals in which `node` recorded nothing although the others recorded so much that it
-    /// should have.
+    /// Returns the periods in which `node` recorded nothing while the other nodes were busy.
     pub(super) fn find_gaps(&self, node: &NodeTally) -> Vec<EventGap> {
         let active_nodes = self.nodes.values().filter(|n| n.events > 0).count();
         let peer_count = active_nodes.saturating_sub(1) as u64;
@@ -252,7 +244,7 @@ impl NodeTally {
     }
 }
 
-/// Division that rounds up; signed numbers have none in the standard library yet.
+/// Ceiling division, which is not yet stable for signed integers.
 trait DivCeil {
     fn saturating_div_ceil(self, divisor: i64) -> i64;
 }

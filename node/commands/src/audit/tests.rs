@@ -1,4 +1,4 @@
-//! Tests with files as nodes write them.
+//! Tests of `castor audit`, using files in the format that nodes write.
 
 use std::io::Write as _;
 
@@ -146,7 +146,7 @@ fn malformed_and_out_of_range_lines_are_counted_separately() {
         event_line("AUTHENTICATION_FAILED", "2018-09-30T23:59:59.999Z", "cas1"),
         event_line("SOMETHING_NEW", "2018-10-01T12:00:00Z", "cas1"),
         event_line("LOGOUT_FAILED", "2018-10-01T00:00:00.000Z", "cas1"),
-        // Damaged from here on.
+        // The remaining lines are malformed.
         good[..good.len() / 2].to_owned(),
         "[]".to_owned(),
         "\u{0}".to_owned(),
@@ -196,7 +196,8 @@ fn node_and_action_names_are_bounded() {
     assert!(AuditTally::new(tally.interval, &["No Node".to_owned()]).is_err());
 }
 
-/// One event every `every_s` seconds on each node, except where `silent` returns true.
+/// Simulates a day with one event every `period_secs` on each node, except where `is_silent`
+/// returns true.
 fn warnings_for_day(is_silent: impl Fn(&str, i64) -> bool, period_secs: i64) -> Vec<String> {
     let mut tally = new_tally(DAY, DAY, &["cas1", "cas2", "cas3", "cas4"]);
     for n in 0..86_400 / period_secs {
@@ -245,7 +246,7 @@ fn gaps_in_node_logs_are_reported() {
                 "cas1 is silent from 2018-10-01T01:00:00Z to 2018-10-01T03:00:00Z while the other nodes recorded 480 events",
             ],
         ),
-        // When the others did hardly anything, a gap means nothing.
+        // A gap is not reported if the other nodes were nearly idle.
         (
             "quiet night",
             Box::new(move |node, s| node == "cas1" && (hour..3 * hour).contains(&s)),

@@ -1,4 +1,4 @@
-//! `castor audit why`: says why requests were refused.
+//! `castor audit why`: explains why requests were refused.
 
 use clap::Args;
 
@@ -85,7 +85,6 @@ pub(super) fn run(args: &WhyArgs) -> CommandResult {
     }
 }
 
-/// A refusal in a few lines.
 fn format_refusal(refusal: &RefusalRecord) -> String {
     let user = refusal.user.as_deref().unwrap_or("unknown user");
     let mut lines = vec![format!("{} on {}: {user}", refusal.when, refusal.node)];

@@ -1,11 +1,11 @@
-//! The file of a backup: one line that says what it is, then everything else, sealed under a passphrase.
+//! The backup file format: a header line, followed by the contents encrypted with a passphrase.
 //!
 //! ```text
 //! castor-backup-v1 <salt> <nonce>\n
 //! JSON, XChaCha20-Poly1305 with the line as associated data | tag 16
 //! ```
 //!
-//! Promises: without the passphrase the file tells nothing but its size; a changed byte is noticed.
+//! Without the passphrase, the file reveals only its size. Any modification is detected.
 
 use std::collections::BTreeMap;
 
@@ -20,24 +20,23 @@ use castor_util::clock::Rng;
 
 const MAGIC: &str = "castor-backup-v1";
 
-/// What a backup has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct BackupContents {
     /// The name of the cluster.
     pub(super) cluster: String,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch.
     #[serde(rename = "when")]
     pub(super) created_at: u64,
     /// All versions of all documents.
     pub(super) versions: Vec<String>,
     /// The key ring.
     pub(super) ring: String,
-    /// The files of the authority, by name.
+    /// The contents of the cluster CA's files, by file name.
     #[serde(rename = "authority", default)]
     pub(super) ca_files: BTreeMap<String, String>,
 }
 
-/// Seals a backup.
+/// Serializes and encrypts a backup.
 pub(super) fn seal(
     backup: &BackupContents,
     passphrase: &str,
@@ -56,7 +55,7 @@ pub(super) fn seal(
     Ok([header.as_bytes(), &buffer, &tag].concat())
 }
 
-/// Opens a backup.
+/// Decrypts and parses a backup.
 pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<BackupContents> {
     let end = bytes.iter().take(200).position(|byte| *byte == b'\n');
     let (header, sealed) = bytes.split_at(end.map_or(0, |end| end + 1));

@@ -1,4 +1,5 @@
-//! `castor backup create|verify|restore`: everything that a cluster needs to come back, in one sealed file.
+//! `castor backup create|verify|restore`: keeps everything needed to rebuild a cluster in one
+//! encrypted file.
 
 mod file;
 
@@ -25,9 +26,8 @@ use castor_util::files::{self, PRIVATE};
 use castor_util::formatting::pluralize;
 use file::BackupContents;
 
-/// Largest backup that is read.
 const MAX_BACKUP_BYTES: u64 = 512 << 20;
-/// Shortest passphrase: the file may lie anywhere, and whoever has it can try as often as he likes.
+/// Anyone who obtains the file can brute-force the passphrase offline.
 const MIN_PASSPHRASE_CHARS: usize = 12;
 
 /// Backs up and restores the data stored in the cluster: service definitions, settings and keys.
@@ -225,7 +225,7 @@ fn create(
         "with the cluster CA"
     };
     if is_stdio(file) {
-        // Unlike text, a backup that the reader did not take is a failure.
+        // Unlike with text output, a broken pipe is an error here.
         let mut out = std::io::stdout().lock();
         out.write_all(&sealed).and_then(|()| out.flush())?;
         print_stderr(&format!("{documents} and the key ring written, {ca_note}"));
@@ -262,7 +262,7 @@ fn read_backup(file: &Path, args: &PassphraseArgs) -> Result<BackupContents, Com
     })?)
 }
 
-/// The documents, each with its latest version.
+/// Returns the latest version of each document, excluding deleted documents and data keys.
 fn latest_documents(backup: &BackupContents) -> BTreeMap<DocumentId, DocumentVersion> {
     let mut latest = BTreeMap::new();
     for version in backup
@@ -398,7 +398,6 @@ fn restore(backup: &BackupContents, args: &RestoreArgs) -> CommandResult {
     ))
 }
 
-/// Why second factors stay as they are.
 fn kept_factors_message(count: usize) -> String {
     let documents = pluralize(count, "document", "documents");
     format!(
@@ -423,13 +422,13 @@ fn restore_ca(backup: &BackupContents, setup: &Path, force: bool) -> CommandResu
         force,
     )?;
     for (name, text) in &backup.ca_files {
-        // The ring of the cluster may have changed since the setup.
+        // Use the cluster's key ring, which may have been rotated since setup.
         let text = if name == "keyring" {
             &backup.ring
         } else {
             text
         };
-        // A name with a path would leave the folder.
+        // Prevent path traversal.
         if Path::new(name)
             .file_name()
             .is_some_and(|base_name| base_name == name.as_str())

@@ -1,15 +1,16 @@
-//! `castor doctor`: finds what is wrong with a cluster, from one of its nodes.
+//! `castor doctor`: diagnoses a cluster from one of its nodes.
 //!
-//! | file | subject |
+//! | module | purpose |
 //! |---|---|
-//! | [`public_url`] | judges the public address |
-//! | [`ask`] | sends requests to the public address |
+//! | [`probe`] | sends requests to the public URL |
+//! | [`public_url`] | evaluates the responses |
 //! | [`codes`] | lists and explains the findings |
-//! | [`report`] | shows what was found |
-//! | [`providers`] | shows the other providers at which people sign in |
+//! | [`report`] | renders the results |
+//! | [`providers`] | renders the state of external IdPs |
 //!
-//! What the nodes know comes from the asked one; [`castor_api::doctor`] judges it. Promises: it changes nothing, shows no secret, and
-//! asks no address but that node's socket and `http.public_url`. For a member of a federation, the node asks the MDQ servers of its
+//! The queried node collects the state of all nodes, and [`castor_api::doctor`] evaluates it. The
+//! command changes nothing, shows no secrets, and connects only to that node's socket and to
+//! `http.public_url`. In a federation, the node also queries the MDQ servers in its service
 //! definitions.
 
 mod codes;
@@ -32,7 +33,7 @@ use castor_util::clock::Clock;
 use codes::CODES;
 use report::DoctorReport;
 
-/// Longest time for the answer of the node. With that of the public address the command takes less than 10 s.
+/// Together with the timeout for the public URL, this keeps the command under 10 s.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The Helm chart sets this variable.
 const KUBERNETES_VARIABLE: &str = "CASTOR_KUBERNETES";
@@ -105,7 +106,8 @@ fn findings_mut<'a>(
     })
 }
 
-/// A pod has no plan, no service manager and no writable configuration.
+/// Replaces remedies that do not apply to a pod, which has no setup plan, service manager or
+/// writable configuration.
 fn apply_kubernetes_remedies(checks: &mut [(&'static str, CheckOutcome)]) {
     const REMEDIES: [(&[&str], &str); 11] = [
         (
@@ -163,7 +165,8 @@ fn apply_kubernetes_remedies(checks: &mut [(&'static str, CheckOutcome)]) {
     }
 }
 
-/// Adds to the number of the mistakes on the asked node what they are. Of other nodes only the number is known here.
+/// Appends the error messages to the queried node's `file-mistake` finding. For other nodes, only
+/// the count is available.
 fn add_local_error_details(checks: &mut [(&'static str, CheckOutcome)], status: &NodeStatus) {
     let lines = status.degraded.as_deref().unwrap_or_default();
     for finding in findings_mut(checks).filter(|finding| finding.code == "file-mistake") {

@@ -1,7 +1,8 @@
-//! Sends requests to the public address, as a browser would, with headers that no browser sends.
+//! Probes the public URL like a browser, but with forged proxy headers.
 //!
-//! Promises: only the host of `http.public_url` is asked, each request ends after [`REQUEST_TIMEOUT`], no redirect is followed, and
-//! nothing secret is sent. So an untrusted certificate is noted and does not end the questions. Does not: judge.
+//! Only the host of `http.public_url` is contacted, each request times out after
+//! [`REQUEST_TIMEOUT`], and redirects are not followed. Nothing secret is sent, so an untrusted
+//! certificate is recorded and the probe continues.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -24,17 +25,15 @@ use castor_api::doctor::{DiagnosticSettings, ProbeResponse};
 use castor_ops::metrics::VERSION;
 use castor_ops::outbound::load_root_store;
 
-/// Longest time for one request, from the look-up of the name to the answer.
+/// Covers a whole request, including the DNS lookup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// Largest answer that is read.
 const MAX_BODY_BYTES: usize = 1 << 20;
 
 /// An address that no client has: it is reserved for documentation.
 pub(super) const FORGED_ADDRESS: &str = "192.0.2.1";
-/// A request id that no proxy makes.
+/// A request id that no proxy would generate.
 pub(super) const FORGED_ID: &str = "castor-doctor-chose-this-id";
 
-/// An answer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PublicUrlResponse {
     pub(super) status: u16,
@@ -44,36 +43,37 @@ pub(super) struct PublicUrlResponse {
     pub(super) local_address: Option<IpAddr>,
 }
 
-/// What came back; an error says why nothing did.
+/// The result of each probe.
 #[derive(Clone, Debug)]
 pub(super) struct ProbeResults {
     /// The redirect to the login page.
     pub(super) home: Result<PublicUrlResponse, String>,
-    /// The same with the longest service address.
+    /// The same request with a service URL of maximum length.
     pub(super) long_url: Result<PublicUrlResponse, String>,
-    /// How the request arrived, and the address of this host; an error if no node of this cluster answered.
+    /// The request as the node received it, and this host's address. An error if the response was
+    /// not from a node of this cluster.
     pub(super) echo: Result<(ProbeResponse, Option<IpAddr>), String>,
     pub(super) certificate: Option<ObservedCertificate>,
 }
 
-/// The certificate that the public address shows.
+/// The certificate that the public URL presents.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedCertificate {
-    /// When it ends, in seconds since the Unix epoch.
+    /// Seconds since the Unix epoch.
     pub(crate) expires: i64,
     /// Why this host does not trust it.
     pub(crate) trust_error: Option<String>,
 }
 
-/// What came back for one page.
+/// The result of probing one page.
 #[derive(Clone, Debug)]
 pub(crate) struct PageProbe {
-    /// An error says why there is none.
+    /// The HTTP status, or why there was no response.
     pub(crate) status: Result<u16, String>,
     pub(crate) certificate: Option<ObservedCertificate>,
 }
 
-/// Asks whether a page of the public address is there.
+/// Sends a `HEAD` request for a page under the public URL.
 pub(crate) async fn probe_page(url: &str, ca_file: Option<&Path>) -> PageProbe {
     let (status, certificate) = match RecordingVerifier::new(ca_file) {
         Ok(verifier) => {
@@ -91,10 +91,11 @@ pub(crate) async fn probe_page(url: &str, ca_file: Option<&Path>) -> PageProbe {
     }
 }
 
-/// Asks the public address three times at once.
+/// Runs the three probes concurrently.
 ///
 /// # Errors
-/// Why it cannot be asked.
+///
+/// Fails if the trusted CAs cannot be loaded.
 pub(super) async fn probe_public_url(
     url: &str,
     settings: &DiagnosticSettings,
@@ -193,7 +194,8 @@ async fn exchange(
     })
 }
 
-/// Notes the certificate and whether this host trusts it, and lets the handshake go on.
+/// Records the server certificate and the result of verifying it, but accepts it even if it is
+/// untrusted.
 #[derive(Debug)]
 struct RecordingVerifier {
     inner: Arc<WebPkiServerVerifier>,

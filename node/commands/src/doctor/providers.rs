@@ -1,4 +1,4 @@
-//! Shows what the nodes have seen of another provider at which people sign in.
+//! Renders the state of an external IdP, as observed by the nodes.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use castor_api::upstream::UpstreamState;
 use castor_util::clock::{format_timestamp, timestamp};
 use castor_util::formatting::pluralize;
 
-/// A paragraph with what applies to its protocol.
+/// Omits the lines that do not apply to the IdP's protocol.
 pub(super) fn render_text(state: &UpstreamState, now: u64) -> String {
     let format_expiry =
         |time_ms: u64| format!("ends on {}", timestamp(time_ms).strftime("%Y-%m-%d"));

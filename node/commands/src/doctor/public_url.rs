@@ -1,4 +1,4 @@
-//! Judges what came back from the public address.
+//! Evaluates the responses of the public URL, to detect a misconfigured reverse proxy.
 
 use std::net::IpAddr;
 
@@ -7,10 +7,10 @@ use castor_api::doctor::expiry_warning;
 use castor_api::doctor::{CheckOutcome, Finding, finding};
 use castor_api::doctor::{LoginAddressStats, PrimaryRouting, ProbeResponse};
 
-/// With fewer sessions nothing can be said about their addresses.
+/// Fewer sessions allow no conclusion about their IP addresses.
 const MIN_SAMPLE_SESSIONS: usize = 20;
 
-/// Whether the public address answers, and leads to its own login page.
+/// Checks that the public URL responds and redirects to its own login page.
 pub(super) fn check_login_redirect(
     url: &str,
     home: &Result<PublicUrlResponse, String>,
@@ -53,7 +53,7 @@ pub(super) fn check_login_redirect(
     }
 }
 
-/// Whether this host trusts the certificate of the public address, and it lasts a while.
+/// Checks that this host trusts the certificate, and that it does not expire soon.
 pub(super) fn check_certificate(
     url: &str,
     certificate: Option<&ObservedCertificate>,
@@ -83,14 +83,15 @@ pub(super) fn check_certificate(
     CheckOutcome::from_findings(expiry.into_iter().chain(problem).collect())
 }
 
-/// Whether a node learns the address of a client, and nobody can make one up. `local` is the address of this host.
+/// Checks that nodes see the client's IP address, and that clients cannot spoof it. `local` is the
+/// address of this host.
 pub(super) fn check_client_address(echo: &ProbeResponse, local: Option<IpAddr>) -> CheckOutcome {
     let node = &echo.node;
     let fail = |message, remedy| CheckOutcome::failure("client-address", message, remedy);
     let format_ip =
         |ip: Option<IpAddr>| ip.map_or_else(|| "a Unix socket".to_owned(), |ip| ip.to_string());
     if !echo.trusted {
-        // Without a proxy the client itself is the other end, and it speaks TLS to the node.
+        // There is no proxy: the client has connected directly to the node, with TLS.
         if echo.tls && echo.peer == local {
             return CheckOutcome::Passed;
         }
@@ -121,7 +122,7 @@ pub(super) fn check_client_address(echo: &ProbeResponse, local: Option<IpAddr>) 
     }
 }
 
-/// Whether the proxy says itself that people use TLS.
+/// Checks that the proxy overwrites `X-Forwarded-Proto`.
 pub(super) fn check_scheme(echo: &ProbeResponse) -> CheckOutcome {
     match echo.https || !echo.trusted {
         true => CheckOutcome::Passed,
@@ -136,13 +137,13 @@ pub(super) fn check_scheme(echo: &ProbeResponse) -> CheckOutcome {
     }
 }
 
-/// Whether the proxy makes the request id itself.
+/// Checks that the proxy generates the request id.
 pub(super) fn check_request_id(echo: &ProbeResponse, header: Option<&str>) -> CheckOutcome {
     let Some(header) = header else {
         return CheckOutcome::Untested("http.request_id_header is not set".to_owned());
     };
     let message = match echo.request_id.as_deref() {
-        // What an untrusted proxy sends does not count; the check of addresses tells of it.
+        // Headers from an untrusted proxy are ignored. `check_client_address` reports that case.
         _ if !echo.trusted => {
             return CheckOutcome::Untested("the node does not trust this proxy".to_owned());
         }
@@ -161,7 +162,7 @@ pub(super) fn check_request_id(echo: &ProbeResponse, header: Option<&str>) -> Ch
     )
 }
 
-/// Whether the proxy would avoid an isolated node.
+/// Checks that the proxy would avoid an isolated node.
 pub(super) fn check_last_resort(echo: &ProbeResponse, has_peers: bool) -> CheckOutcome {
     let node = &echo.node;
     let (message, remedy) = match echo.proxy_choice {
@@ -196,7 +197,7 @@ pub(super) fn check_last_resort(echo: &ProbeResponse, has_peers: bool) -> CheckO
     CheckOutcome::failure("last-resort", message, remedy)
 }
 
-/// Whether the longest service address passes, there and back.
+/// Checks that a service URL of maximum length passes the proxy in both directions.
 pub(super) fn check_long_url(
     home: &Result<PublicUrlResponse, String>,
     long: &Result<PublicUrlResponse, String>,
@@ -225,7 +226,8 @@ pub(super) fn check_long_url(
     )
 }
 
-/// Whether most people seem to sign in from one address. `client` is the check of addresses.
+/// Checks whether nearly all sessions come from one IP address. `client` is the result of
+/// `check_client_address`.
 pub(super) fn check_login_addresses(
     stats: Option<&LoginAddressStats>,
     client: Option<&CheckOutcome>,
@@ -233,7 +235,8 @@ pub(super) fn check_login_addresses(
     let Some(stats) = stats.filter(|stats| stats.sessions >= MIN_SAMPLE_SESSIONS) else {
         return CheckOutcome::Untested(format!("fewer than {MIN_SAMPLE_SESSIONS} sessions"));
     };
-    // If addresses arrive, people do share one: that of their school or company.
+    // If client addresses are forwarded correctly, users really do share the address of their
+    // school or company.
     let is_diverse = stats.address_sessions * 10 < stats.sessions * 9;
     if is_diverse || client == Some(&CheckOutcome::Passed) {
         return CheckOutcome::Passed;
@@ -274,7 +277,7 @@ mod tests {
         Some(text.parse().unwrap())
     }
 
-    /// As through a good proxy, asked by 10.0.0.1.
+    /// A request from 10.0.0.1 through a correctly configured proxy.
     fn healthy_echo() -> ProbeResponse {
         ProbeResponse {
             node: "cas1".to_owned(),

@@ -1,4 +1,4 @@
-//! Shows what all checks have come to.
+//! Renders the results of all checks.
 
 use serde_json::{Value, json};
 
@@ -11,16 +11,15 @@ use castor_util::formatting::pluralize;
 /// The page with a section for each code.
 pub(super) const MANUAL_PAGE: &str = "docs/reference/doctor.md";
 
-/// All checks, each with its subject.
+/// The name and outcome of each check.
 pub(super) struct DoctorReport {
-    /// The node that was asked.
+    /// The queried node.
     pub(super) node: String,
     pub(super) checks: Vec<(&'static str, CheckOutcome)>,
-    /// Codes that do not count.
+    /// Findings with these codes do not affect the exit code.
     pub(super) accepted_codes: Vec<String>,
-    /// The other providers at which people sign in, over all nodes.
+    /// The state of each external IdP, merged across nodes.
     pub(super) providers: Vec<UpstreamState>,
-    /// In milliseconds since 1970.
     pub(super) now_ms: u64,
 }
 
@@ -53,7 +52,7 @@ impl DoctorReport {
         self.accepted_codes.iter().any(|code| code == finding.code)
     }
 
-    /// Whether nothing was found that counts.
+    /// Returns whether there are no findings other than accepted ones.
     pub(super) fn is_clean(&self) -> bool {
         self.findings().all(|finding| self.is_accepted(finding))
     }

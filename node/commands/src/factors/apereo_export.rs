@@ -1,6 +1,7 @@
-//! Reads the second factors that Apereo CAS has exported: a file for each device, or the file of a whole store.
+//! Parses second factors exported from Apereo CAS, either one file per device or one file for a
+//! whole repository.
 //!
-//! Promises: whatever cannot be taken is named, without its secret. Does not: change anything.
+//! Every device that cannot be imported is reported, without its secret.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,23 +22,22 @@ use castor_user::UserKey;
 use castor_util::formatting::to_hex;
 use castor_util::text::decode;
 
-/// Largest file that is read. One of a whole repository has less than a kilobyte for each device.
+/// A repository export takes less than a kilobyte per device.
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// Most files of a folder.
+/// The limit for one directory.
 const MAX_FILES: usize = 200_000;
-/// Most lists within lists: Java writes the type of a list around it.
+/// Lists can be nested, because Java wraps a list together with its type name.
 const MAX_DEPTH: usize = 4;
-/// Longest name that a key has for a person, in bytes (WebAuthn Level 3, section 5.4.3).
+/// WebAuthn Level 3, section 5.4.3.
 const MAX_USER_HANDLE_BYTES: usize = 64;
-/// Members of which every device has one.
+/// An object with any of these fields is a device.
 const DEVICE_FIELDS: [&str; 3] = ["username", "secretKey", "credential"];
 
-/// What the files have.
 #[derive(Default)]
 pub(super) struct ApereoMfaExport {
-    /// The factors of each person, by their name in one spelling.
+    /// The factors of each user, by normalized name.
     users: BTreeMap<UserKey, ExportedUser>,
-    /// What cannot be taken, and why.
+    /// A message for each file or device that cannot be imported.
     pub(super) rejected: Vec<String>,
 }
 
@@ -49,10 +49,11 @@ struct ExportedUser {
 }
 
 impl ApereoMfaExport {
-    /// Reads files, and all JSON files of folders.
+    /// Reads the given files, and the JSON files in the given directories.
     ///
     /// # Errors
-    /// A folder cannot be read, or has no such file.
+    ///
+    /// Fails if a directory is unreadable, or has no or too many JSON files.
     pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Self> {
         let mut export = Self::default();
         for path in paths {
@@ -63,18 +64,17 @@ impl ApereoMfaExport {
         Ok(export)
     }
 
-    /// Whether there are security keys.
     pub(super) fn has_security_keys(&self) -> bool {
         self.users
             .values()
             .any(|user| !user.security_keys.is_empty())
     }
 
-    /// The people, as a node takes them.
+    /// Returns the users in the format of the import API.
     pub(super) fn users_json(&self) -> Vec<Value> {
         let as_json = |user: &ExportedUser| {
             let mut value = json!({ "user": user.name, "apps": user.totp });
-            // A node of an earlier release knows no keys.
+            // Older nodes do not know the `keys` field.
             if !user.security_keys.is_empty() {
                 value["keys"] = json!(user.security_keys);
             }
@@ -134,7 +134,7 @@ impl ApereoMfaExport {
 }
 
 impl ExportedUser {
-    /// Passkeys say at each sign-in what they call the person, and all have to say the same.
+    /// Passkeys send the user handle at each login, so all keys of a user must have the same one.
     fn add_key(&mut self, key: Value) -> Result<(), String> {
         let first = self.security_keys.first().unwrap_or(&key);
         if first["handle"] != key["handle"] {
@@ -153,7 +153,7 @@ fn trimmed_str(value: &Value) -> &str {
     value.as_str().map(str::trim).unwrap_or_default()
 }
 
-/// An app as a node takes it.
+/// Converts a TOTP authenticator to the format of the import API.
 fn convert_totp(device: &Value) -> Result<Value, String> {
     let secret = trimmed_str(&device["secretKey"]);
     if device["records"].is_string() {
@@ -174,7 +174,7 @@ fn convert_totp(device: &Value) -> Result<Value, String> {
     Ok(json!({ "name": trimmed_str(&device["name"]), "since": since, "secret": secret }))
 }
 
-/// A security key as a node takes it.
+/// Converts a security key to the format of the import API.
 fn convert_security_key(device: &Value) -> Result<Value, String> {
     let exported = &device["credential"];
     let handle = URL_SAFE_NO_PAD.decode(trimmed_str(&device["userIdentity"]["id"]));
@@ -198,7 +198,7 @@ fn convert_security_key(device: &Value) -> Result<Value, String> {
     }))
 }
 
-/// The JSON files that were named.
+/// Returns the JSON files in a directory, or `path` itself if it is not a directory.
 fn list_json_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -224,7 +224,7 @@ fn list_json_files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// The devices in a file: one, a list, or those of a store.
+/// Reads a file with one device, a list of devices, or a whole repository.
 fn read_devices(path: &Path) -> anyhow::Result<Vec<Value>> {
     let bytes = castor_util::files::read_whole(path, MAX_FILE_BYTES)?;
     if bytes.starts_with(b"PK") {
@@ -249,7 +249,7 @@ fn collect_devices(value: Value, depth: usize, devices: &mut Vec<Value>) {
             devices.push(Value::Object(fields));
             return;
         }
-        // A store has the devices of each person below the name.
+        // A repository maps user names to their devices.
         Value::Object(users) => users.into_iter().map(|(_, devices)| devices).collect(),
         _ => return,
     };
@@ -260,7 +260,7 @@ fn collect_devices(value: Value, depth: usize, devices: &mut Vec<Value>) {
     }
 }
 
-/// A date as Java writes it, as text or in seconds since 1970, in milliseconds since then.
+/// Converts a Java date, given as text or as Unix seconds, to Unix milliseconds.
 fn parse_java_time(value: &Value) -> Option<u64> {
     if let Some(seconds) = value.as_f64() {
         let since = Duration::try_from_secs_f64(seconds).ok()?;
@@ -314,8 +314,9 @@ mod tests {
         assert_eq!(users[0].get("keys"), None);
     }
 
-    /// The file was written with webauthn-server-core 2.1.0 by classes rebuilt after the sources of Apereo CAS
-    /// (`CredentialRegistration`, `WebAuthnUtils`), not by a running server. Its key was made for it.
+    /// The fixture was not exported from a running server. It was written with webauthn-server-core
+    /// 2.1.0 by classes modeled on Apereo's `CredentialRegistration` and `WebAuthnUtils`, using a
+    /// throwaway key.
     #[test]
     fn security_key_fields_are_preserved() {
         let device = include_str!("../../../factors/testdata/apereo.json");

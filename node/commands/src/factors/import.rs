@@ -1,4 +1,4 @@
-//! `castor factors import`: registers the apps and security keys that people have used with Apereo CAS.
+//! `castor factors import`: imports TOTP authenticators and security keys from Apereo CAS.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,6 @@ use crate::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::factors::FactorImportResult;
 use castor_util::formatting::pluralize;
 
-/// People in one request.
 const USERS_PER_REQUEST: usize = 500;
 
 /// Imports TOTP authenticator apps and WebAuthn security keys from Apereo CAS, so that users can

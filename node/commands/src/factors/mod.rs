@@ -177,7 +177,7 @@ fn print_list(listing: &MfaUserList) -> CommandResult {
     Ok(())
 }
 
-/// The apps or keys of a person. `none` stands for a person without.
+/// Formats TOTP authenticators or security keys. Returns `placeholder` if there are none.
 fn format_factors(factors: &[AuthenticatorSummary], placeholder: &str) -> String {
     let since = |entry: &AuthenticatorSummary| entry.since.chars().take(10).collect::<String>();
     let kind = |entry: &AuthenticatorSummary| if entry.passkey { "passkey, " } else { "" };
@@ -198,7 +198,6 @@ fn format_factors(factors: &[AuthenticatorSummary], placeholder: &str) -> String
     }
 }
 
-/// What an operator should know about a person.
 fn status_notes(user: &MfaUser) -> Vec<String> {
     let mut notes = Vec::new();
     match user.known {
@@ -303,7 +302,7 @@ fn manage_bypass_code((name, end): (&str, bool), node: &NodeArgs, json: bool) ->
     ))
 }
 
-/// What became of a pass for a day. A node of the previous release says nothing about `sessions`.
+/// `sessions` is `None` if the node runs the previous release, which does not report it.
 fn format_revocation(existed: bool, sessions: Option<usize>) -> String {
     let sessions = sessions.map(|count| pluralize(count, "session", "sessions"));
     match (existed, sessions) {
@@ -316,7 +315,7 @@ fn format_revocation(existed: bool, sessions: Option<usize>) -> String {
     }
 }
 
-/// A pass in the first line, and what the person does with it.
+/// Puts the code alone on the first line, followed by its expiry and instructions.
 fn format_bypass_code(issued: &BypassCodeInfo, instruction: &str) -> String {
     let user = sanitize(&issued.user);
     format!(
@@ -384,7 +383,7 @@ mod tests {
             let rendered = render_with("known", known);
             assert!(rendered.contains(expected), "{rendered}");
         }
-        // An older node does not say it.
+        // An older node omits `known`.
         assert_eq!(rendered(&unknown_user).lines().count(), 5);
         let pass = render_with("needs_pass", json!(true));
         assert!(pass.contains("castor factors reset jnae"), "{pass}");

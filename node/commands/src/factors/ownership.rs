@@ -1,4 +1,5 @@
-//! `castor factors move|clean|rebind`: second factors of people whose names or ids have changed, or who have left.
+//! `castor factors move|clean|rebind`: maintains the second factors of users who were renamed, got
+//! a new id, or were deprovisioned.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +13,9 @@ use crate::{CommandResult, print, print_json, print_stderr};
 use castor_api::factors::{self, FactorsCleaned, FactorsRebound, OwnerStatus, OwnershipEntry};
 use castor_util::formatting::pluralize;
 
-/// People in one request.
 const USERS_PER_REQUEST: usize = 50;
-/// So many people of a source can leave at once without a doubt about it, if as many stay. Of more, at most a fifth.
+/// Without `--many`, a change may affect a fifth of a source's users, or up to this many users if
+/// they are at most half.
 const SMALL_CHANGE_USERS: usize = 5;
 
 /// Moves a user's second factors to a new user name.
@@ -108,17 +109,17 @@ pub(super) struct RebindArgs {
     people: BulkChangeArgs,
 }
 
-/// Whose factors are under a name that is not theirs.
+/// The records whose user name no longer belongs to their owner.
 #[derive(Default)]
 struct OwnershipScan {
     records: Vec<OwnershipEntry>,
     scanned: usize,
-    /// How many people with a second factor each source has. People of whom that is not known have an empty one.
+    /// Users whose source is unknown are counted under the empty string.
     users_per_source: BTreeMap<String, usize>,
 }
 
 impl OwnershipScan {
-    /// Asks about `factors` or `consents`.
+    /// Fetches all pages for `resource`, which is `factors` or `consents`.
     fn fetch(client: &AdminClient, resource: &str) -> anyhow::Result<Self> {
         let (mut scan, mut after) = (Self::default(), String::new());
         loop {
@@ -141,7 +142,6 @@ impl OwnershipScan {
         Ok(scan)
     }
 
-    /// Those with one of these owners.
     fn names_with_status(&self, statuses: &[OwnerStatus]) -> Vec<String> {
         let selected = self
             .records
@@ -150,7 +150,7 @@ impl OwnershipScan {
         selected.map(|record| record.user.clone()).collect()
     }
 
-    /// The old and the present names of people.
+    /// Returns the old and new name of each renamed user.
     fn renamed(&self) -> impl Iterator<Item = (&str, &str)> {
         self.records
             .iter()
@@ -160,7 +160,8 @@ impl OwnershipScan {
             })
     }
 
-    /// People whose source is not in the configuration, and that source.
+    /// Returns each user whose account source is no longer configured, with the name of that
+    /// source.
     fn with_unconfigured_source(&self) -> impl Iterator<Item = (&str, &str)> {
         self.records
             .iter()
@@ -170,7 +171,7 @@ impl OwnershipScan {
             })
     }
 
-    /// Those whose factors stay, for scripts.
+    /// Lists the users whose factors are kept, for `--json`.
     fn kept_json(&self, selected: &[OwnerStatus]) -> Value {
         let renamed = self.renamed();
         let renamed = renamed.map(|(old, new)| json!({ "user": old, "now": new }));
@@ -185,7 +186,8 @@ impl OwnershipScan {
         })
     }
 
-    /// Those who have left or have another name, if everybody who has left is meant but they.
+    /// Returns the missing users that a cleanup skips because they have no id, and so may only have
+    /// been renamed.
     fn kept_without_id(&self, selected: &[OwnerStatus]) -> Vec<String> {
         match selected.contains(&OwnerStatus::Gone)
             && !selected.contains(&OwnerStatus::GoneWithoutId)
@@ -195,7 +197,7 @@ impl OwnershipScan {
         }
     }
 
-    /// The same for people.
+    /// Explains which users keep their factors, and why.
     fn print_kept(&self, selected: &[OwnerStatus]) {
         for (old, new) in self.renamed() {
             let (old, new) = (sanitize(old), sanitize(new));
@@ -220,7 +222,7 @@ impl OwnershipScan {
         }
     }
 
-    /// Whether these people can be meant without a doubt about any source.
+    /// Returns whether the selected users are a small share of every source.
     fn is_within_safety_limit(&self, statuses: &[OwnerStatus]) -> bool {
         self.users_per_source.iter().all(|(source, total)| {
             let is_affected = |record: &&OwnershipEntry| {
@@ -231,7 +233,6 @@ impl OwnershipScan {
     }
 }
 
-/// Whether so many of the people of a source can be meant without a doubt.
 fn is_small_share(affected: usize, total: usize) -> bool {
     affected * 5 <= total || (affected <= SMALL_CHANGE_USERS && affected * 2 <= total)
 }
@@ -242,7 +243,7 @@ pub(super) fn clean(args: &CleanArgs) -> CommandResult {
         false => &[OwnerStatus::Gone],
     };
     let (args, client) = (&args.people, AdminClient::new(&args.people.node)?);
-    // Nothing changes before the sources have answered for both.
+    // Fetch both scans before changing anything.
     let factors = OwnershipScan::fetch(&client, "factors")?;
     let consents = match OwnershipScan::fetch(&client, "consents") {
         Err(error) if error.is::<UnsupportedByNodeError>() => OwnershipScan::default(),
@@ -283,7 +284,8 @@ pub(super) fn rebind(args: &RebindArgs) -> CommandResult {
 }
 
 impl OwnershipScan {
-    /// Changes the records of everybody with one of these owners, unless there is a doubt. Returns who is changed, or would be.
+    /// Changes the selected records, unless that would exceed the safety limit. Returns the
+    /// affected users, also in a dry run.
     fn apply(
         &self,
         client: &AdminClient,
@@ -307,7 +309,7 @@ impl OwnershipScan {
         Ok(changed)
     }
 
-    /// Prints who is changed. `more` has further members for scripts.
+    /// Prints the affected users. `extra` adds fields to the JSON output.
     fn print_result(
         &self,
         args: &BulkChangeArgs,
@@ -334,7 +336,7 @@ impl OwnershipScan {
         Ok(())
     }
 
-    /// Fails if nothing was changed because too many are meant.
+    /// Fails if `apply` did nothing because too many users are affected.
     fn check_safety_limit(
         &self,
         args: &BulkChangeArgs,
@@ -403,7 +405,8 @@ mod tests {
         assert!(scan.renamed().eq([("doe", "smith")]));
         assert!(scan.with_unconfigured_source().eq([("old", "staff")]));
         assert!(scan.is_within_safety_limit(&gone));
-        // A small directory that hides everybody is not lost among the people of a large one.
+        // The limit is per source, so a large directory cannot mask the loss of all users of a
+        // small one.
         scan.users_per_source.insert("campus".to_owned(), 1);
         assert!(!scan.is_within_safety_limit(&gone));
     }

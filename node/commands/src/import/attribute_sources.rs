@@ -1,6 +1,6 @@
-//! `cas.authn.attribute-repository.*`: makes a source of attributes from each repository.
+//! Imports `cas.authn.attribute-repository.*` as `[[authn.attributes]]` tables.
 //!
-//! As for directories, a password is never copied.
+//! Passwords are never copied.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,10 @@ use super::values::parse_bool;
 use castor_config::AttributeSources;
 use castor_config::value::SettingValue as _;
 
-/// The key that these tables belong to.
 pub(super) const SETTING: &str = "authn.attributes";
 const PREFIX: &str = "cas.authn.attributerepository.";
 
-/// Kinds of repositories that Castor supports, in the order in which they are asked.
+/// The supported types of repository, in query order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RepositoryKind {
     Ldap,
@@ -37,7 +36,7 @@ impl RepositoryKind {
     }
 }
 
-/// Kind, number and the rest of a canonical name.
+/// Splits a canonical name into repository type, index and field.
 fn split_property(canonical: &str) -> Option<(RepositoryKind, usize, &str)> {
     let rest = canonical.strip_prefix(PREFIX)?;
     let kinds = [
@@ -53,11 +52,11 @@ fn split_property(canonical: &str) -> Option<(RepositoryKind, usize, &str)> {
     Some((kind, number, field))
 }
 
-/// One repository: its fields as they are written, and the directory of an LDAP repository.
+/// The fields of one repository collected so far. `directory` is used only for LDAP.
 #[derive(Default)]
 struct RepositoryDraft {
     fields: BTreeMap<String, String>,
-    /// The names in the repository and for applications.
+    /// Attribute mappings, as `source:target`.
     attributes: Vec<Value>,
     directory: DirectoryDraft,
     lines: Vec<usize>,
@@ -66,7 +65,8 @@ struct RepositoryDraft {
     ignores_case: bool,
 }
 
-/// The last part of a name as it is written: the name of an attribute or a column.
+/// Returns the last segment of a property name in its original case. It names an attribute or a
+/// column.
 fn last_segment(name: &str) -> &str {
     let end = name.trim_end_matches([']', '"']);
     end.rsplit(['.', '[', '"']).next().unwrap_or(end)
@@ -167,7 +167,7 @@ impl RepositoryDraft {
         }
     }
 
-    /// How the imported query may differ because of this field.
+    /// Describes how this field makes the imported query behave differently.
     fn describe_difference(&self, field: &str, value: &str) -> Option<&'static str> {
         match field {
             "username" if value.contains(',') => {
@@ -195,7 +195,7 @@ impl RepositoryDraft {
         FieldMapping::Set("name_column", name_column.into())
     }
 
-    /// The source, with what Apereo CAS does without a property.
+    /// Builds the table, including the settings that correspond to implicit behavior of Apereo CAS.
     fn into_table(
         self,
         kind: RepositoryKind,
@@ -251,22 +251,23 @@ impl RepositoryDraft {
     }
 }
 
-/// Its name, which no directory has.
+/// The prefix keeps the name distinct from those of imported directories.
 fn source_name(kind: RepositoryKind, number: usize) -> String {
     format!("attributes-{}{number}", kind.name())
 }
 
-/// The settings for all repositories together.
+/// Options that apply to all repositories.
 #[derive(Default)]
 struct RepositoryOptions {
     merge: Option<&'static str>,
     require_all: bool,
-    /// The repositories are configured, but no attribute of theirs is used.
+    /// The merger is `NONE`, so Apereo CAS ignores all repositories.
     disabled: bool,
 }
 
 impl RepositoryOptions {
-    /// Reads `core.*`, which has no `core` before version 6.4. The result for each property goes into `outcomes`.
+    /// Reads `core.*`, which had no `core` segment before version 6.4, and records the results in
+    /// `outcomes`.
     fn read(
         properties: &[Property],
         placeholders: &Placeholders<'_>,
@@ -320,7 +321,7 @@ impl RepositoryOptions {
     }
 }
 
-/// Whether the JDBC repository with this number is in MySQL or MariaDB.
+/// Returns whether the JDBC repository with this index is MySQL or MariaDB.
 fn is_mysql(properties: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
     let url = properties.iter().find(|property| {
         split_property(&property.canonical()) == Some((RepositoryKind::Jdbc, number, "url"))
@@ -329,7 +330,7 @@ fn is_mysql(properties: &[Property], placeholders: &Placeholders<'_>, number: us
     url.is_some_and(|url| url.starts_with("jdbc:mysql:") || url.starts_with("jdbc:mariadb:"))
 }
 
-/// The sources of a file. The result for each property goes into `outcomes`, by its line.
+/// Returns the tables, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -378,7 +379,7 @@ pub(super) fn import(
         if kind == RepositoryKind::Ldap {
             let directory = &mut repository.directory;
             directory.fill_defaults(None, &password_file(&source_name(kind, number)), outcomes);
-            // What is missing is told below, with the rest of the source.
+            // Errors are reported below, when the whole source is validated.
             let _ = directory.drop_invalid_keys(&[], outcomes);
         }
         let result = repository

@@ -1,4 +1,5 @@
-//! `cas.authn.oidc.core.claims-map.*` and `.user-defined-scopes.*`: the names of claims, which are keys with a list here.
+//! Imports `cas.authn.oidc.core.claims-map.*` and `user-defined-scopes.*` into `oidc.claims` and
+//! `oidc.scopes`.
 
 use castor_config::ClaimMappingError;
 use toml::Value;
@@ -7,13 +8,13 @@ use super::convert::PropertyOutcome;
 use super::directories::{FieldMapping, record_mapping};
 use super::properties::{Placeholders, Property, canonical};
 
-/// The properties with their keys; what follows a property's name is the claim or scope.
+/// Each property prefix and its setting. The prefix is followed by the name of the claim or scope.
 const LIST_SETTINGS: [(&str, &str); 2] = [
     ("claims-map.", "oidc.claims"),
     ("user-defined-scopes.", "oidc.scopes"),
 ];
 
-/// The keys that have such a list. The result for each property goes into `outcomes`, by its line.
+/// Returns the settings, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -54,7 +55,8 @@ fn find_mapping_error(key: &str, claim: &str, value: &str) -> Option<ClaimMappin
     ClaimMappingError::detect(claim, attributes.count()).filter(|_| key == "oidc.claims")
 }
 
-/// What follows `part` in the name of a property below `cas.authn.oidc`, in square brackets or not.
+/// Returns the key of an entry in the map `map_name` under `cas.authn.oidc`, written with a dot or
+/// in brackets.
 fn map_key<'a>(property: &'a str, map_name: &str) -> Option<&'a str> {
     let (parent, name) = property.split_at_checked(property.rfind(['.', '['])? + 1)?;
     let parent = canonical(parent).replace('[', ".");

@@ -1,4 +1,4 @@
-//! Decides what happens to each property, and makes a castor.toml that the loader accepts.
+//! Converts the properties to settings, and renders a castor.toml that the loader accepts.
 
 use std::collections::BTreeMap;
 
@@ -22,10 +22,9 @@ use super::upstream;
 use super::values::{self, MappingResult, SettingList};
 use castor_config::{self as config, ConfigSources};
 
-/// The name of the result.
 const OUTPUT_FILE_NAME: &str = "castor.toml";
 
-/// Keys whose values are tables of their own.
+/// Settings whose value is an array of tables.
 const TABLE_SETTINGS: [&str; 4] = [
     databases::SETTING,
     directories::SETTING,
@@ -33,30 +32,30 @@ const TABLE_SETTINGS: [&str; 4] = [
     upstream::SETTING,
 ];
 
-/// Keys that each node has for itself: the old server's would be wrong there.
+/// The old server's values for these must not be merged into a node's configuration.
 const PER_NODE_SETTINGS: [&str; 2] = ["http.listen", "services.folder"];
 
-/// The message for a property without a rule.
+/// The note for a property without a rule.
 const UNKNOWN_NOTE: &str = "not known";
 
 /// Castor's defaults of `authn.throttle.user_failures` and `authn.throttle.window`.
 const DEFAULT_THROTTLE_FAILURES: i64 = 5;
 const DEFAULT_THROTTLE_WINDOW_MS: u64 = 15 * 60 * 1_000;
 
-/// The result for a property.
+/// How a property was imported.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ImportStatus {
-    /// Castor has these keys for it.
+    /// Converted to these settings.
     Mapped(SettingList),
-    /// Castor has these keys for it, but the operator has to look at them.
+    /// Converted to these settings, which the operator should review.
     NeedsReview(SettingList),
-    /// Castor does this without a key, or does not need it.
+    /// Castor needs no setting for this.
     NotNeeded,
     /// A later line of the file replaces it.
     Overridden,
     /// Castor has no counterpart.
     NotSupported {
-        /// Whether somebody may rely on it to keep people out.
+        /// Whether the property might restrict access.
         security: bool,
     },
 }
@@ -71,7 +70,7 @@ pub(super) struct PropertyOutcome {
 }
 
 impl PropertyOutcome {
-    /// Whether the operator must check it before people sign in.
+    /// Returns whether the operator must review the property before users log in.
     pub(super) fn needs_attention(&self) -> bool {
         matches!(
             self.status,
@@ -79,7 +78,7 @@ impl PropertyOutcome {
         )
     }
 
-    /// Whether there is a rule for it.
+    /// Returns whether a rule matches the property.
     pub(super) fn is_known(&self) -> bool {
         self.note != UNKNOWN_NOTE
     }
@@ -90,27 +89,27 @@ impl PropertyOutcome {
 pub(super) struct ConfigImport {
     /// In the order of the file.
     pub(super) outcomes: Vec<PropertyOutcome>,
-    /// Each key with its value and the property that it comes from.
+    /// Each setting with its value and the property that it came from.
     settings: BTreeMap<&'static str, (Value, String)>,
-    /// Directories and providers that lack something, as text.
+    /// Incomplete directories and IdPs, as TOML text preceded by the reason.
     incomplete: Vec<String>,
-    /// Decisions that no single property stands for, each at the first property of its subject.
+    /// Decisions about a whole group of properties. Each is reported at the group's first property.
     group_decisions: Vec<PropertyOutcome>,
     /// Commands that the operator has to run.
     pub(super) commands: Vec<String>,
 }
 
-/// Decides about every property of a file.
+/// Converts all properties of a file.
 ///
 /// # Errors
 ///
-/// When the loader refuses the result, which the tests rule out for all properties that they
-/// contain.
+/// Fails if the loader rejects the result. The tests rule this out for the properties that they
+/// cover.
 pub(super) fn import(properties: Vec<Property>) -> Result<ConfigImport, CommandError> {
     import_with_accounts(properties, false)
 }
 
-/// The same for a configuration that may have accounts of its own already.
+/// Like `import`. `has_accounts` is true if the target configuration already has an account source.
 pub(super) fn import_with_accounts(
     properties: Vec<Property>,
     has_accounts: bool,
@@ -264,7 +263,8 @@ fn format_settings(settings: &SettingList) -> String {
     settings.collect::<Vec<_>>().join(", ")
 }
 
-/// The keys, if the loader accepts each and no other property has set a different value.
+/// Checks that the loader accepts the settings, and that no other property has set a different
+/// value.
 fn check_settings(
     mapped: SettingList,
     settings: &BTreeMap<&'static str, (Value, String)>,
@@ -278,7 +278,7 @@ fn check_settings(
     }
     let mut to_validate: Vec<(&'static str, &Value)> =
         mapped.iter().map(|(key, value)| (*key, value)).collect();
-    // One of these two alone would be checked against the default of the other.
+    // Set both, because either one alone would be validated against the default of the other.
     let pair = ["tickets.tgt.max_life", "tickets.tgt.idle"];
     if let [(key, value)] = *to_validate.as_slice()
         && pair.contains(&key)
@@ -289,7 +289,8 @@ fn check_settings(
     Ok(mapped)
 }
 
-/// Whether the loader accepts it; otherwise the loader's message, without the place.
+/// Runs the configuration loader on `toml`. The error has the loader's messages without their
+/// locations.
 pub(super) fn validate_toml(toml: &str) -> Result<(), String> {
     let sources = ConfigSources {
         // Only a name for messages: the text does not come from this file.
@@ -313,7 +314,7 @@ pub(super) fn validate_toml(toml: &str) -> Result<(), String> {
     }
 }
 
-/// `castor.toml:3: key: says` without file and line, because the file has not been written yet.
+/// Removes the `castor.toml:3: ` prefix, which is meaningless before the file is written.
 fn strip_location(problem: &str) -> &str {
     let after = problem
         .strip_prefix(OUTPUT_FILE_NAME)
@@ -322,7 +323,8 @@ fn strip_location(problem: &str) -> &str {
     after.map_or(problem, |(_, message)| message)
 }
 
-/// The keys as TOML, by section; `beside` returns a comment for each.
+/// Renders settings as TOML, grouped by section. `comment_for` supplies a trailing comment for
+/// each.
 pub(super) fn render_settings<'a>(
     settings: impl Iterator<Item = (&'static str, &'a Value)>,
     comment_for: impl Fn(&str) -> String,
@@ -339,7 +341,7 @@ pub(super) fn render_settings<'a>(
     texts.collect()
 }
 
-/// A table that lacks something, with the reason in its first line, as a comment.
+/// Renders an incomplete table, whose first line is the reason, as a TOML comment.
 fn comment_out(incomplete: &str) -> String {
     let text = format!("\nNot complete: {incomplete}");
     let lines = text.lines().map(|line| match line {
@@ -350,7 +352,7 @@ fn comment_out(incomplete: &str) -> String {
 }
 
 impl ConfigImport {
-    /// Whether it has any property of Apereo CAS.
+    /// Returns whether the file has any recognized Apereo CAS property.
     pub(super) fn has_known_properties(&self) -> bool {
         let mut effective = self
             .outcomes
@@ -359,7 +361,7 @@ impl ConfigImport {
         effective.any(PropertyOutcome::is_known)
     }
 
-    /// What the operator must check, in the order of the file.
+    /// Returns everything that the operator must review, in file order.
     pub(super) fn attention_items(&self) -> Vec<&PropertyOutcome> {
         let mut items: Vec<&PropertyOutcome> = self
             .outcomes
@@ -375,12 +377,11 @@ impl ConfigImport {
         items
     }
 
-    /// How many things the operator must check.
     pub(super) fn attention_count(&self) -> usize {
         self.attention_items().len()
     }
 
-    /// The castor.toml, made from a file called `name`.
+    /// Renders castor.toml. `name` is the name of the source file.
     pub(super) fn to_toml(&self, name: &str) -> String {
         let settings = self.settings.iter().map(|(key, (value, _))| (*key, value));
         let settings = settings.filter(|(key, _)| !TABLE_SETTINGS.contains(key));
@@ -404,7 +405,7 @@ impl ConfigImport {
         )
     }
 
-    /// Directories, sources and providers in the usual form, with one table for each.
+    /// Renders the settings in `TABLE_SETTINGS` in `[[table]]` syntax.
     fn render_tables(&self) -> String {
         let texts = TABLE_SETTINGS
             .iter()
@@ -425,10 +426,12 @@ impl ConfigImport {
         Some(format!("\n{root}"))
     }
 
-    /// A node's configuration with the keys that it lacks, and the keys of which it keeps its own value.
+    /// Adds the missing settings to the text of a node's configuration. Returns the new text, and
+    /// the settings that were not changed.
     ///
     /// # Errors
-    /// Why the configuration cannot be used, as it is or with the new keys.
+    ///
+    /// Fails if the configuration is invalid before or after the merge.
     pub(super) fn merge_into(&self, existing: &str) -> Result<(String, Vec<&'static str>), String> {
         validate_toml(existing)?;
         let table: toml::Table = existing
@@ -445,7 +448,7 @@ impl ConfigImport {
         let mut lines: Vec<String> = existing.lines().map(str::to_owned).collect();
         let mut kept = Vec::new();
         for (key, (value, origin)) in &self.settings {
-            // Keys of two Duos, or of two hooks, do not fit together.
+            // Never mix the settings of two Duo providers or of two hooks.
             let has_section = [duo::SECTION, hook::SECTION]
                 .iter()
                 .any(|section| key.starts_with(section) && is_set(section));
@@ -471,7 +474,7 @@ impl ConfigImport {
             }
         }
         let mut text = lines.join("\n") + "\n";
-        // The node may have such tables already, also as comments from an earlier import.
+        // Skip tables that the file already has, even if only as comments from an earlier import.
         for header in TABLE_SETTINGS.map(|key| format!("[[{key}]]")) {
             let incomplete = self.incomplete.iter();
             let added =
@@ -487,7 +490,8 @@ impl ConfigImport {
         Ok((text, kept))
     }
 
-    /// When only `cas.server.name` can be used, the public URL is that name and the path.
+    /// Builds the public URL from `cas.server.name` and the path prefix, unless another property
+    /// has set it.
     fn derive_public_url(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
         let mut properties = properties.iter();
         let Some(name) =
@@ -528,7 +532,8 @@ impl ConfigImport {
         self.set_result(name.line, (status, note));
     }
 
-    /// Providers, Duo and the hook need the public URL, to which they send people back.
+    /// Imports external IdPs, Duo and the hook. They all need the public URL to redirect users
+    /// back.
     fn import_providers(
         &mut self,
         properties: &[Property],
@@ -596,7 +601,7 @@ impl ConfigImport {
         }
     }
 
-    /// Castor counts failures for a minute at least.
+    /// Notes when the window was raised to Castor's minimum of one minute.
     fn note_raised_throttle_window(
         &mut self,
         properties: &[Property],
@@ -621,19 +626,19 @@ impl ConfigImport {
         }
     }
 
-    /// Apereo CAS allows an idle time longer than the longest life, which has no effect there.
+    /// Apereo CAS allows an idle timeout longer than the maximum lifetime, where it has no effect.
     fn clamp_idle_timeout(&mut self) {
         let max = ("tickets.tgt.max_life", "8h");
         self.clamp_duration(("tickets.tgt.idle", "2h"), max);
     }
 
-    /// Apereo CAS refuses for the configured time, whatever the window is.
+    /// Apereo CAS allows a lockout longer than the window, but Castor does not.
     fn clamp_throttle_delay(&mut self) {
         let max = ("authn.throttle.window", "15m");
         self.clamp_duration(("authn.throttle.max_delay", "5m"), max);
     }
 
-    /// Reports where the file allows more wrong passwords than Castor's defaults.
+    /// Notes settings that allow more failed logins than Castor's defaults.
     fn note_weak_throttle(&mut self) {
         let defaults = format!(
             "weaker than Castor's default, {DEFAULT_THROTTLE_FAILURES} failures in {}; remove the setting \
@@ -661,7 +666,8 @@ impl ConfigImport {
         }
     }
 
-    /// Limits the first key to the value of the second; an unset key has its default.
+    /// Limits the first setting to the value of the second. Each comes with the default to use if
+    /// it is unset.
     fn clamp_duration(
         &mut self,
         (key, default): (&'static str, &str),

@@ -1,6 +1,6 @@
-//! `cas.authn.jdbc.query[n].*` and `search[n].*`: makes a database with users from each group of properties.
+//! Imports `cas.authn.jdbc.query[n].*` and `search[n].*` as `[[authn.sql]]` tables.
 //!
-//! As for directories, the password of the database is never copied.
+//! The database password is never copied.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,6 @@ use super::properties::{Placeholders, Property};
 use castor_config::value::SettingValue as _;
 use castor_config::{HashFormat, UserDatabaseConfigs};
 
-/// The key that these tables belong to.
 pub(super) const SETTING: &str = "authn.sql";
 const PREFIX: &str = "cas.authn.jdbc.";
 const ENCODE_UNSUPPORTED_NOTE: &str = "cas.authn.jdbc.encode is not imported: Castor has no iterated digests and no static salt. For one iteration \
@@ -24,7 +23,7 @@ const PRINCIPAL_ATTRIBUTE_NOTE: &str = "services know users by this attribute, b
 pub(super) const CASE_SENSITIVE_NOTE: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
 const ENCODING_NOTE: &str = "Castor hashes passwords as UTF-8: a user whose password has other bytes in this encoding cannot log in";
 const HASH_COST_NOTE: &str = "Castor refuses costly hashes, such as bcrypt above 15: see docs/operating/passwords.md#password-hashes";
-/// Fields that say nothing about who may log in.
+/// Fields that do not affect who may log in.
 const DRIVER_FIELDS: [&str; 14] = [
     "driverclass",
     "dialect",
@@ -42,7 +41,6 @@ const DRIVER_FIELDS: [&str; 14] = [
     "order",
 ];
 
-/// Why a group cannot be imported.
 #[derive(Debug, thiserror::Error)]
 enum DatabaseImportError {
     #[error("{0} is missing")]
@@ -63,7 +61,7 @@ enum DatabaseImportError {
     RefusedByLoader(String),
 }
 
-/// The handlers of Apereo CAS that are imported, in the order in which they are asked.
+/// The supported JDBC handlers of Apereo CAS, in query order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum JdbcHandlerKind {
     Query,
@@ -77,16 +75,16 @@ struct UserQuery {
     password_column: String,
 }
 
-/// The values of one group by their fields, and their lines.
+/// The properties of one JDBC handler.
 #[derive(Default)]
 struct JdbcProperties {
     fields: BTreeMap<String, String>,
     lines: Vec<usize>,
-    /// A field that decides who may log in, and whose value is encrypted or a placeholder.
+    /// A field that affects who may log in, but is encrypted or has an unresolved placeholder.
     unreadable: Option<String>,
 }
 
-/// The databases of a file. The result for each property goes into `outcomes`, by its line.
+/// Returns the tables, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -267,7 +265,8 @@ impl JdbcProperties {
         let user_column = capture(r#"(\w+)[`"]?\)?\s*=\s*(?:\w+\()?(?:\?|:username)"#)
             .ok_or(DatabaseImportError::NoUserColumn)?
             .as_str();
-        // Only by its name: with plain text, any other column would become the password.
+        // Accept only a column that is named like a password. With plain-text passwords, any other
+        // column would become the password.
         let only_column = capture(r"(?i)^select\s+(\w*(?:pass|pw|hash)\w*)\s+from\s");
         let mut sql = sql.to_owned();
         if let Some(column) = only_column {
@@ -297,7 +296,7 @@ impl JdbcProperties {
             .to_ascii_uppercase()
     }
 
-    /// `None` for hashes that name their format.
+    /// Returns `None` for self-describing hashes.
     fn hash_format(&self) -> Result<Option<String>, DatabaseImportError> {
         let algorithm = self
             .field("passwordencoder.encodingalgorithm")

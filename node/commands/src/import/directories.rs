@@ -1,6 +1,6 @@
-//! `cas.authn.ldap[n].*`: makes an LDAP directory from each group of properties.
+//! Imports `cas.authn.ldap[n].*` as `[[authn.ldap]]` tables.
 //!
-//! A password is never copied: the result names a file, into which the operator writes it.
+//! Passwords are never copied. The output names a file for the operator to put the password in.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,16 +15,17 @@ use super::values::parse_bool;
 use castor_config::DirectoryConfigs;
 use castor_config::value::SettingValue as _;
 
-/// The file for the password of the account that searches a source of people.
+/// Returns the path for the password of a directory or database.
 pub(super) fn password_file(name: &str) -> String {
     format!("/etc/castor/{name}-password")
 }
 
-/// What to do about a value that only Apereo CAS can decrypt.
+/// The note for a value that only Apereo CAS can decrypt.
 pub(super) const ENCRYPTED_NOTE: &str =
     "is encrypted for Apereo CAS: replace it with the plain value, and import the file again";
 
-/// The same for a value of a directory or database, whose password has a file of its own.
+/// Maps an encrypted value of a directory or database. For a password, the note points to
+/// `password_file`.
 pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
     FieldMapping::Manual(match field {
         "bindcredential" | "password" => {
@@ -34,11 +35,10 @@ pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
     })
 }
 
-/// The key that these tables belong to.
 pub(super) const SETTING: &str = "authn.ldap";
 const PREFIX: &str = "cas.authn.ldap";
 
-/// Other names of attributes, under which no server sends them.
+/// Attribute aliases, each with the name that servers return.
 const ATTRIBUTE_ALIASES: [(&str, &str); 4] = [
     ("userid", "uid"),
     ("rfc822Mailbox", "mail"),
@@ -46,7 +46,7 @@ const ATTRIBUTE_ALIASES: [(&str, &str); 4] = [
     ("surname", "sn"),
 ];
 
-/// Attributes with addresses: people type them, but applications rarely know people by them.
+/// Users log in with these attributes, but services rarely identify users by them.
 const EMAIL_ATTRIBUTES: [&str; 4] = [
     "mail",
     "userPrincipalName",
@@ -54,13 +54,13 @@ const EMAIL_ATTRIBUTES: [&str; 4] = [
     "proxyAddresses",
 ];
 
-/// Keys without which a directory would be another one.
+/// Keys that define the directory, and so cannot be dropped.
 const ESSENTIAL_KEYS: [&str; 5] = ["name", "urls", "start_tls", "base", "filter"];
 
 const START_TLS_NOTE: &str = "start_tls = true, so that passwords are not sent unencrypted: check that the server supports \
      StartTLS, or use an ldaps:// URL";
 
-/// Fields for which Castor needs no key.
+/// Fields for which Castor needs no setting.
 const TUNING_FIELDS: [&str; 13] = [
     "order",
     "minpoolsize",
@@ -77,20 +77,21 @@ const TUNING_FIELDS: [&str; 13] = [
     "poolpassivator",
 ];
 
-/// The result for one property.
+/// How one field of a property group is imported.
 pub(super) enum FieldMapping {
-    /// This key has the value.
+    /// The field sets this key to this value.
     Set(&'static str, Value),
-    /// Something has this value, but the operator has to look at it.
+    /// The value is imported, but the operator should review it.
     NeedsReview(Value, String),
-    /// Castor does this without a key.
+    /// Castor needs no setting for this.
     NotNeeded(&'static str),
     /// The operator has to decide.
     Manual(String),
 }
 
 impl FieldMapping {
-    /// The result for a property without a setting, which needs attention unless Castor behaves as its value says.
+    /// Maps a field that has no setting. It needs a manual decision unless Castor already behaves
+    /// the same way.
     pub(super) fn manual_unless(is_same: bool, difference: &str) -> Self {
         if is_same {
             Self::NotNeeded("Castor does the same")
@@ -100,13 +101,12 @@ impl FieldMapping {
     }
 }
 
-/// The number of the directory and the rest of the name, both in the form in which Spring compares
-/// them.
+/// Splits a canonical property name into the index of the directory and the field.
 pub(super) fn split_ldap_property(canonical: &str) -> Option<(usize, &str)> {
     split_index(canonical.strip_prefix(PREFIX)?)
 }
 
-/// The number and the field of `[1].field`; without a number it is the first directory.
+/// Splits `[1].field` into index and field. A missing index means 0.
 pub(super) fn split_index(rest: &str) -> Option<(usize, &str)> {
     match rest.strip_prefix('[') {
         Some(rest) => {
@@ -174,7 +174,7 @@ pub(super) fn map_field(field: &str, value: &str, password_file: &str) -> FieldM
     }
 }
 
-/// The result for a field for which Castor has no setting.
+/// Maps a field for which Castor has no setting.
 fn compare_behavior(field: &str, value: &str) -> FieldMapping {
     let is_off = parse_bool(value) == Ok(false);
     let equals = |expected: &str| value.eq_ignore_ascii_case(expected);
@@ -233,14 +233,13 @@ fn compare_behavior(field: &str, value: &str) -> FieldMapping {
     }
 }
 
-/// The name under which servers send an attribute.
 fn primary_attribute_name(attribute: &str) -> &str {
     let mut names = ATTRIBUTE_ALIASES.iter();
     let entry = names.find(|(alias, _)| alias.eq_ignore_ascii_case(attribute));
     entry.map_or(attribute, |(_, primary)| primary)
 }
 
-/// The values for one directory so far, and the lines that they come from.
+/// The table of one directory under construction, with the source line of each key.
 #[derive(Default)]
 pub(super) struct DirectoryDraft {
     pub(super) table: Table,
@@ -251,7 +250,7 @@ impl DirectoryDraft {
     pub(super) fn set(&mut self, key: &str, value: Value, line: usize) {
         self.lines.push((key.to_owned(), line));
         match (self.table.get_mut(key), value) {
-            // Two properties have lists of attributes.
+            // Two different properties contribute to `attributes`.
             (Some(Value::Array(existing)), Value::Array(added)) => existing.extend(added),
             (_, value) => drop(self.table.insert(key.to_owned(), value)),
         }
@@ -266,7 +265,7 @@ impl DirectoryDraft {
         entry.or_insert(value.into());
     }
 
-    /// Adds what Apereo CAS does without a property.
+    /// Adds the settings that correspond to the implicit behavior of Apereo CAS.
     pub(super) fn fill_defaults(
         &mut self,
         name: Option<&str>,
@@ -285,7 +284,8 @@ impl DirectoryDraft {
         self.require_tls(outcomes);
     }
 
-    /// Without a search, Apereo CAS knows people by the DN that it makes.
+    /// With a direct bind, Apereo CAS identifies users by the DN template, which implies a base and
+    /// a filter.
     fn derive_search_from_bind_dn(&mut self) {
         let Some((rdn, base)) = self.text("bind_as").and_then(|dn| dn.split_once(',')) else {
             return;
@@ -298,8 +298,8 @@ impl DirectoryDraft {
         }
     }
 
-    /// Without `principalAttributeId`, Apereo CAS hands on what the person typed, which is the value of an attribute in the
-    /// filter.
+    /// Without `principalAttributeId`, Apereo CAS releases the name as typed, which is the value of
+    /// an attribute in the filter.
     fn choose_user_name_attribute(&mut self, outcomes: &mut [PropertyOutcome]) {
         if self.table.contains_key("user_name") {
             return;
@@ -337,7 +337,8 @@ impl DirectoryDraft {
         }
     }
 
-    /// Castor sends no password in clear over a network.
+    /// Enables StartTLS where needed, because Castor never sends passwords unencrypted over a
+    /// network.
     fn require_tls(&mut self, outcomes: &mut [PropertyOutcome]) {
         let start_tls = self.table.get("start_tls").and_then(Value::as_bool);
         let urls = self.table.get("urls").and_then(Value::as_array);
@@ -356,7 +357,6 @@ impl DirectoryDraft {
         }
     }
 
-    /// Asks the operator to look at what has become of a key.
     fn flag_for_review(&self, key: &str, reason: &str, outcomes: &mut [PropertyOutcome]) {
         for (_, line) in self.lines.iter().filter(|(setting, _)| setting == key) {
             let value = self.table.get(key).cloned();
@@ -366,7 +366,7 @@ impl DirectoryDraft {
         }
     }
 
-    /// Takes another name if an earlier directory has it already.
+    /// Renames the directory to `name` if an earlier one has the same name.
     fn deduplicate_name(
         &mut self,
         earlier: &[Value],
@@ -381,10 +381,11 @@ impl DirectoryDraft {
         }
     }
 
-    /// Leaves out what does not fit, and keeps everything else.
+    /// Removes the optional keys that the loader rejects.
     ///
     /// # Errors
-    /// Why the directory cannot be used as it is. Nothing is left out then.
+    ///
+    /// Fails, without removing anything, if the essential keys alone are invalid.
     pub(super) fn drop_invalid_keys(
         &mut self,
         earlier: &[Value],
@@ -431,7 +432,6 @@ impl DirectoryDraft {
         Ok(())
     }
 
-    /// The lines of all keys.
     pub(super) fn all_lines(&self) -> Vec<usize> {
         self.lines.iter().map(|(_, line)| *line).collect()
     }
@@ -460,7 +460,7 @@ pub(super) fn record_mapping(
     }
 }
 
-/// Records that nothing from these lines is taken over.
+/// Records that the properties on these lines are not imported.
 pub(super) fn mark_unsupported(outcomes: &mut [PropertyOutcome], lines: &[usize], reason: &str) {
     for row in outcomes.iter_mut().filter(|row| lines.contains(&row.line)) {
         row.status = ImportStatus::NotSupported { security: true };
@@ -468,8 +468,8 @@ pub(super) fn mark_unsupported(outcomes: &mut [PropertyOutcome], lines: &[usize]
     }
 }
 
-/// The directories of a file, and those that lack something: as text, with the reason. The result for each property goes
-/// into `outcomes`, by its line.
+/// Returns the complete directories as tables, and the incomplete ones as text with the reason.
+/// Records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -513,7 +513,7 @@ pub(super) fn import(
         record_mapping(outcomes, property.line, SETTING, mapping);
     }
     let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
-    // One that knows people by their password only must be the last.
+    // A directory that cannot look up users without their password must come last.
     let mut ordered: Vec<(usize, DirectoryDraft)> = directories.into_iter().collect();
     ordered.sort_by_key(|(_, entry)| {
         entry.text("bind_as").is_some() && entry.text("bind_dn").is_none()
@@ -540,7 +540,8 @@ pub(super) fn import(
     )
 }
 
-/// Whether Apereo CAS searches for people in a directory, instead of making their DN from the name.
+/// Returns whether Apereo CAS searches for users in this directory, rather than building their DN
+/// from the name.
 fn uses_search(properties: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
     let value = |field: &str| {
         let is_field = |property: &&Property| {

@@ -1,4 +1,5 @@
-//! `cas.authn.mfa.duo[n].*`: makes `[factors.duo]` from the first Duo of a file. Its secret is never copied.
+//! Imports the first `cas.authn.mfa.duo[n].*` provider as `[factors.duo]`. The secret is never
+//! copied.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,6 @@ use super::group::{FALSE_VALUES, FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
 use super::values::SettingList;
 
-/// The section that these keys belong to.
 pub(super) const SECTION: &str = "factors.duo";
 const PREFIX: &str = "cas.authn.mfa.duo";
 
@@ -70,7 +70,7 @@ const RULES: FieldRules = &[
     ),
 ];
 
-/// The keys for Duo. The result for each property goes into `outcomes`.
+/// Returns the Duo settings, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -117,7 +117,8 @@ pub(super) fn import(
     keys
 }
 
-/// A configuration with a stand-in for the secret: the loader would read the file, which the operator has yet to write.
+/// Substitutes a dummy secret for validation, because the operator has not written the secret file
+/// yet.
 pub(super) fn with_dummy_secret(toml: &str) -> String {
     toml.replace(
         &format!("client_secret_file = \"{SECRET_FILE}\""),
@@ -169,7 +170,7 @@ fn convert_group(group: &mut PropertyGroup) -> SettingList {
     keys
 }
 
-/// Warns where everybody needs Duo, and the result has none.
+/// Warns if the source requires Duo for all users although Duo was not imported.
 fn warn_if_duo_required(properties: &[Property], outcomes: &mut [PropertyOutcome]) {
     let requires_duo = |property: &&Property| {
         property.canonical().ends_with(".globalproviderid") && property.value.contains("duo")

@@ -1,6 +1,7 @@
-//! The properties of one thing, such as one provider, for readers that need several of them at once.
+//! A group of properties that must be converted together, such as those of one provider.
 //!
-//! A reader asks for fields by their canonical names, and says what has become of each. Rules decide about the rest.
+//! A converter reads fields by canonical name and records a result for each. Rules classify the
+//! remaining fields.
 
 use toml::Value;
 
@@ -8,28 +9,28 @@ use super::convert::{ImportStatus, PropertyOutcome};
 use super::directories::ENCRYPTED_NOTE;
 use super::properties::{Placeholders, Property};
 
-/// The result for a field that sets no key. Values are in lower case.
+/// Classifies a field that has no corresponding setting.
 #[derive(Clone, Copy)]
 pub(super) enum FieldRule {
-    /// Castor does this without a key, or does not need it.
+    /// Castor needs no setting for this.
     NotNeeded(&'static str),
-    /// Not supported, without any effect on who gets in.
+    /// Not supported, but irrelevant to access control.
     Dropped(&'static str),
-    /// The operator has to decide, unless the value is one of these.
+    /// The operator has to decide, unless the lowercased value is one of these.
     ManualUnless(&'static [&'static str], &'static str),
 }
 
-/// Beginnings of fields, with the rule for them. The first match counts.
+/// Field name prefixes and their rule. The first match applies.
 pub(super) type FieldRules = &'static [(&'static [&'static str], FieldRule)];
 
-/// What Spring takes for false.
+/// The strings that Spring parses as false.
 pub(super) const FALSE_VALUES: &[&str] = &["false", "no", "off", "0"];
 
 /// One property of a group.
 pub(super) struct GroupField {
-    /// The canonical name below that of the group.
+    /// The canonical name, without the group's prefix.
     pub(super) name: String,
-    /// The whole name as written.
+    /// The full name as written in the file.
     pub(super) original_name: String,
     line: usize,
     /// The value, or why it cannot be read.
@@ -37,11 +38,11 @@ pub(super) struct GroupField {
     result: Option<(ImportStatus, String)>,
 }
 
-/// Properties whose names begin alike.
+/// Properties with a common prefix.
 #[derive(Default)]
 pub(super) struct PropertyGroup {
     pub(super) fields: Vec<GroupField>,
-    /// Why the thing cannot be taken over as it is.
+    /// The reasons why the group cannot be imported.
     pub(super) blockers: Vec<String>,
 }
 
@@ -64,12 +65,11 @@ impl PropertyGroup {
         });
     }
 
-    /// The line of its first property.
     pub(super) fn first_line(&self) -> usize {
         self.fields.first().map_or(0, |field| field.line)
     }
 
-    /// Its name as written, such as `cas.authn.pac4j.saml[0]`.
+    /// Returns the prefix as written, such as `cas.authn.pac4j.saml[0]`.
     pub(super) fn name(&self) -> String {
         let prefix = self.fields.first().and_then(|field| {
             let parts = field.name.split('.').count();
@@ -78,24 +78,24 @@ impl PropertyGroup {
         prefix.unwrap_or_default().to_owned()
     }
 
-    /// The value of a field, also an empty one, if it can be read.
+    /// Returns a field's value, even if empty, without recording anything.
     pub(super) fn peek(&self, name: &str) -> Option<&str> {
         let field = self.fields.iter().find(|field| field.name == name)?;
         field.value.as_deref().ok()
     }
 
-    /// Whether a field is there, and not empty.
+    /// Returns whether a field is present and not empty.
     pub(super) fn has(&self, name: &str) -> bool {
         self.fields.iter().any(|field| field.name == name) && self.peek(name) != Some("")
     }
 
-    /// Whether a field says false.
     pub(super) fn is_false(&self, name: &str) -> bool {
         let value = self.peek(name).map(str::to_ascii_lowercase);
         value.is_some_and(|value| FALSE_VALUES.contains(&value.as_str()))
     }
 
-    /// The value of a field that is not empty. One that cannot be read is a lack, so that no default stands in for it.
+    /// Returns a field's value unless it is empty. An unreadable value blocks the import, so that
+    /// it is not silently replaced by a default.
     pub(super) fn value(&mut self, name: &str) -> Option<String> {
         let field = self.fields.iter().find(|field| field.name == name)?;
         match field.value.clone() {
@@ -111,13 +111,12 @@ impl PropertyGroup {
         }
     }
 
-    /// The first of these fields that has a value, with the value.
+    /// Returns the name and value of the first of these fields that is set.
     pub(super) fn first_value(&mut self, names: &[&'static str]) -> Option<(&'static str, String)> {
         let name = names.iter().find(|name| self.has(name))?;
         Some((name, self.value(name)?))
     }
 
-    /// The names of the fields that begin like this.
     pub(super) fn names_with_prefix(&self, prefix: &str) -> Vec<String> {
         let names = self.fields.iter().map(|field| field.name.clone());
         names.filter(|name| name.starts_with(prefix)).collect()
@@ -130,7 +129,7 @@ impl PropertyGroup {
         }
     }
 
-    /// Records that a field has become `key` in the setting `of`.
+    /// Records that a field became `key` in `setting`.
     pub(super) fn mark_mapped(
         &mut self,
         name: &str,
@@ -142,12 +141,12 @@ impl PropertyGroup {
         self.record(name, status, format!("{key} = {value}"));
     }
 
-    /// Records that the operator has to do something about a field.
+    /// Records that a field needs action by the operator.
     pub(super) fn mark_manual(&mut self, name: &str, note: impl Into<String>) {
         self.record(name, ImportStatus::NotSupported { security: true }, note);
     }
 
-    /// Records that no key of these fields is in force.
+    /// Marks all mapped fields as not imported.
     pub(super) fn revoke_mappings(&mut self, note: &str) {
         for field in &mut self.fields {
             if let Some((ImportStatus::Mapped(_), _)) = field.result {
@@ -159,7 +158,7 @@ impl PropertyGroup {
         }
     }
 
-    /// Decides about the fields that have no result yet.
+    /// Classifies the fields that have no result yet.
     pub(super) fn apply_rules(&mut self, rules: FieldRules) {
         for field in self
             .fields
@@ -187,7 +186,7 @@ impl PropertyGroup {
         }
     }
 
-    /// Puts the results into `outcomes`. A field without one gets `otherwise`.
+    /// Copies the results to `outcomes`. Fields without a result get `fallback`.
     pub(super) fn write_outcomes(
         self,
         fallback: (ImportStatus, &str),

@@ -1,6 +1,8 @@
-//! `cas.interrupt.rest.*` and `cas.authn.attribute-repository.rest[n].*`: makes `[hook]` from one endpoint, and reports the others.
+//! Imports one endpoint from `cas.interrupt.rest.*` or `cas.authn.attribute-repository.rest[n].*`
+//! as `[hook]`, and reports the others.
 //!
-//! The password is never copied. An endpoint that expects another request than Castor sends is not imported.
+//! The password is never copied. An endpoint that expects a different request than Castor sends is
+//! not imported.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,6 @@ use super::group::{FieldRule, FieldRules, PropertyGroup};
 use super::properties::{Placeholders, Property};
 use super::values::SettingList;
 
-/// The section that these keys belong to.
 pub(super) const SECTION: &str = "hook";
 /// The file into which the operator writes the secret.
 const SECRET_FILE: &str = "/etc/castor/hook-secret";
@@ -32,14 +33,14 @@ const RULES: FieldRules = &[
     ),
 ];
 
-/// Kinds of endpoints. An interrupt comes first, because it can keep users out.
+/// In order of priority. An interrupt comes first because it can deny access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum EndpointKind {
     Interrupt,
     Attributes,
 }
 
-/// The keys for the hook. The result for each property goes into `outcomes`.
+/// Returns the hook settings, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -88,7 +89,8 @@ pub(super) fn import(
     keys
 }
 
-/// A configuration with a stand-in for the secret: the loader would read the file, which the operator has yet to write.
+/// Substitutes a dummy secret for validation, because the operator has not written the secret file
+/// yet.
 pub(super) fn with_dummy_secret(toml: &str) -> String {
     toml.replace(
         &format!("secret_file = \"{SECRET_FILE}\""),
@@ -96,7 +98,7 @@ pub(super) fn with_dummy_secret(toml: &str) -> String {
     )
 }
 
-/// The keys of an endpoint; none if it lacks something.
+/// Returns no settings if the endpoint cannot be imported.
 fn convert_group(
     kind: EndpointKind,
     group: &mut PropertyGroup,

@@ -1,6 +1,7 @@
-//! Turns a JDBC URL into the settings of a database. Other parameters than TLS and the schema are dropped: they may contain a password.
+//! Converts a JDBC URL to database settings. Parameters other than TLS and the schema are dropped,
+//! because they may contain a password.
 //!
-//! The report names each dropped parameter that may change a result, but never its value.
+//! The report names each dropped parameter that might affect query results, but never its value.
 
 use std::net::IpAddr;
 
@@ -19,7 +20,8 @@ const TLS_OFF_PARAMETERS: [&str; 4] = [
 /// Parameters that verify the server's certificate and name, in lower case.
 const VERIFIED_TLS_PARAMETERS: [&str; 2] = ["sslmode=verify-full", "sslmode=verify_identity"];
 
-/// Parameters, in lower case, that change no result or that ask for what Castor does. A name alone stands for every value.
+/// Lowercase parameters that do not affect results, or that match Castor's behavior. A bare name
+/// matches any value.
 const IGNORABLE_PARAMETERS: [&str; 17] = [
     "allowpublickeyretrieval",
     "applicationname",
@@ -40,7 +42,7 @@ const IGNORABLE_PARAMETERS: [&str; 17] = [
     "useunicode=true",
 ];
 
-/// A database in Castor's terms.
+/// A JDBC URL converted to Castor's syntax.
 pub(super) struct JdbcUrl {
     pub(super) url: String,
     disables_tls: bool,
@@ -73,7 +75,7 @@ impl JdbcUrl {
             return Err(JdbcError::UnsupportedDatabase);
         }
         let (_, location) = first.split_once("://").ok_or(JdbcError::InvalidHost)?;
-        // What stands before the host may be a password.
+        // The user info may contain a password.
         let (userinfo, location) = location.rsplit_once('@').unwrap_or(("", location));
         let (hosts, path) = location.split_at(location.find('/').unwrap_or(location.len()));
         let host = hosts.split(',').next().unwrap_or_default().trim();
@@ -86,7 +88,7 @@ impl JdbcUrl {
         let dropped =
             dropped.chain((!userinfo.is_empty()).then_some("the account before the host"));
         let dropped = dropped.map(str::to_owned).collect();
-        // The default user is that of Apereo CAS.
+        // `sa` is the default user of Apereo CAS.
         let mut url = format!("{kind}://{}@{host}{path}", user.unwrap_or("sa"));
         let schema = parts
             .clone()
@@ -107,7 +109,7 @@ impl JdbcUrl {
         })
     }
 
-    /// The result for the property with this URL.
+    /// Maps a `url` property, with warnings about anything that the conversion loses.
     pub(super) fn map_property(jdbc: &str) -> FieldMapping {
         let parsed = match Self::parse(jdbc, Some("USER")) {
             Ok(parsed) => parsed,
@@ -142,7 +144,8 @@ impl JdbcUrl {
         }
     }
 
-    /// Whether to write `tls = false`. A node would not start with it for a database on another host.
+    /// Returns whether to write `tls = false`. A node accepts that only for a database on the same
+    /// host.
     pub(super) fn is_plain(&self) -> bool {
         let after_user = self.url.rsplit('@').next().unwrap_or_default();
         let authority = after_user.split(['/', '?']).next().unwrap_or_default();
@@ -160,12 +163,12 @@ impl JdbcUrl {
     }
 }
 
-/// Whether Java reads this name of an encoding as UTF-8.
+/// Returns whether `encoding` is a Java name for UTF-8.
 pub(super) fn is_utf8(encoding: &str) -> bool {
     encoding.eq_ignore_ascii_case("utf-8") || encoding.eq_ignore_ascii_case("utf8")
 }
 
-/// The name in `name=value`, unless the parameter is imported or harmless.
+/// Returns the name in `name=value`, unless the parameter is imported or can be ignored.
 fn name_if_relevant(parameter: &str) -> Option<&str> {
     let (name, value) = parameter.split_once('=')?;
     let mut ignorable = IGNORABLE_PARAMETERS.iter().chain(&TLS_OFF_PARAMETERS);

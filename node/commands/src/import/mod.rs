@@ -1,9 +1,9 @@
-//! `castor config import`: makes a castor.toml from the properties or YAML file of Apereo CAS, and reports the
-//! result for each property.
+//! `castor config import`: converts the properties or YAML file of Apereo CAS to a castor.toml, and
+//! reports the result for each property.
 //!
-//! It never guesses: a property without a counterpart is reported, and one that may keep people out makes
-//! the command fail. The values of such properties are never shown, because they may be secrets. The
-//! printed castor.toml has passed the loader of `castor serve`.
+//! The importer never guesses. A property without an equivalent is reported, and makes the command
+//! fail if it might restrict access. The values of such properties are never shown, because they
+//! may be secrets. The output is validated with the loader of `castor serve`.
 
 mod attribute_sources;
 mod claims;
@@ -38,7 +38,6 @@ use castor_util::text::{TextDecodeError, decode};
 use properties::{DetectedFormat, Property};
 use report::{attention_summary, render_json, render_text};
 
-/// Largest file that is read, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
@@ -101,7 +100,7 @@ pub(super) fn run(args: &ImportConfigArgs) -> CommandResult {
     }
 }
 
-/// Whether a configuration has a users file or a directory.
+/// Returns whether a configuration has a users file or a directory.
 fn has_account_source(text: &str) -> bool {
     let table = text.parse::<toml::Table>().unwrap_or_default();
     let has = |source| {
@@ -113,14 +112,15 @@ fn has_account_source(text: &str) -> bool {
     has("file") || has("ldap")
 }
 
-/// Adds the keys that a configuration lacks. Its owner and its mode stay, because the service has to read it.
+/// Adds the missing settings to an existing file. It is written in place to keep its owner and
+/// mode, which the server needs to read it.
 fn merge_into(path: &Path, import: &convert::ConfigImport) -> CommandResult {
     let file_name = path.display();
     let existing = read_text(path)?;
     let (text, kept) = import
         .merge_into(&existing)
         .map_err(|message| anyhow::anyhow!("{file_name} was not changed: {message}"))?;
-    // The text from before the first import stays when a second one has nothing to add.
+    // A second import that adds nothing must not overwrite the backup from the first.
     if text != existing {
         let mut backup = path.as_os_str().to_owned();
         backup.push(".before");
@@ -133,7 +133,7 @@ fn merge_into(path: &Path, import: &convert::ConfigImport) -> CommandResult {
     Ok(())
 }
 
-/// The properties of a file, which is YAML when its name or its contents say so.
+/// Parses the file as YAML if its extension or contents indicate that, and otherwise as properties.
 fn read_properties(path: &Path) -> Result<Vec<Property>, CommandError> {
     let (file_name, text) = (path.display(), read_text(path)?);
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
@@ -166,7 +166,7 @@ fn read_text(path: &Path) -> Result<String, CommandError> {
 
 fn write_stderr(text: &str) {
     use std::io::Write as _;
-    // It does not matter when standard error is closed.
+    // Ignore a closed standard error.
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }
 

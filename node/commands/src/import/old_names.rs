@@ -1,6 +1,6 @@
-//! The names since CAS 5 for the properties of CAS 3 and 4.
+//! Maps the property names of CAS 3 and 4 to the names used since CAS 5.
 
-/// Beginnings of names without case and hyphens, and their present form; the first match counts.
+/// Old and new canonical prefixes. The first match applies.
 const RENAMED_PREFIXES: &[(&str, &str)] = &[
     ("server.name", "cas.server.name"),
     ("server.prefix", "cas.server.prefix"),
@@ -89,7 +89,7 @@ const RENAMED_PREFIXES: &[(&str, &str)] = &[
     ("service.registry.quartz", "cas.serviceregistry.schedule"),
     ("svcreg", "cas.serviceregistry.jpa"),
     ("mongodb", "cas.serviceregistry.mongo"),
-    // SAML, calls to applications, operators, pages.
+    // SAML, outbound HTTP, operations and pages.
     ("cas.saml.response.issuer", "cas.samlcore.issuer"),
     ("cas.saml.googleapps", "cas.googleapps"),
     ("cas.saml", "cas.samlcore"),
@@ -114,8 +114,8 @@ const RENAMED_PREFIXES: &[(&str, &str)] = &[
     ("cas.viewresolver", "cas.view"),
 ];
 
-/// The present canonical name for a canonical name of any version. What each kind of registry or endpoint has under a name
-/// of its own gets one name.
+/// Translates a canonical name from any version to the current one. Properties that are repeated
+/// for each type of registry or endpoint map to a single name.
 pub(super) fn current_name(name: &str) -> String {
     let name = replace_prefix(name);
     let registry = name.strip_prefix("cas.ticket.registry.");

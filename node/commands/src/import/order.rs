@@ -1,4 +1,5 @@
-//! Reports what differs only if a file has several sources: their order, and which of them decides about a password.
+//! Reports differences that matter only with several sources: their order, and which of them checks
+//! a password.
 
 use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::canonical;
@@ -6,7 +7,8 @@ use super::properties::canonical;
 const HANDLER_PREFIXES: [&str; 3] = ["cas.authn.jdbc", "cas.authn.ldap", "cas.authn.rest"];
 const REPOSITORY_PREFIXES: [&str; 1] = ["cas.authn.attributerepository"];
 
-/// The item for the operator if there are several password sources. `names` are in Castor's order.
+/// Returns a decision for the operator if there are several password sources. `names` are in
+/// Castor's order.
 pub(super) fn report_handlers(
     names: &[String],
     outcomes: &mut [PropertyOutcome],

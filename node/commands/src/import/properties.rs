@@ -1,20 +1,18 @@
-//! Reads Java's `.properties` format, with Spring's placeholders and relaxed names.
+//! Parses Java's `.properties` format, with Spring's placeholders and relaxed names.
 //!
-//! Accepts any text, with limits. When a name is given twice, its last value counts, as in Java.
+//! Any text is accepted, within size limits. As in Java, the last value of a repeated name wins.
 //! Placeholders are resolved only within the file.
 
 use std::collections::BTreeMap;
 
 use castor_util::text::{TextDecodeError, decode};
 
-/// How deeply placeholders may be nested.
 const MAX_PLACEHOLDER_DEPTH: usize = 8;
-/// How many placeholders one value may need.
+/// The limit on placeholder expansions for one value.
 const MAX_EXPANSIONS: usize = 1000;
-/// Longest value after placeholders are resolved, in bytes.
+/// The size limit after placeholders are resolved.
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
-/// One property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Property {
     /// 1-based line on which it begins.
@@ -34,25 +32,24 @@ pub(super) struct OverriddenProperty {
 }
 
 impl Property {
-    /// The name in the form in which Spring compares it: `maxTimeToLive` and `max-time-to-live` are
-    /// the same.
+    /// Returns the name as Spring compares it, so that `maxTimeToLive` equals `max-time-to-live`.
     pub(super) fn canonical(&self) -> String {
         canonical(&self.name)
     }
 }
 
-/// A name without case, hyphens and underscores.
+/// Lowercases a name and removes hyphens and underscores.
 pub(super) fn canonical(name: &str) -> String {
     let kept = name.chars().filter(|c| !matches!(c, '-' | '_'));
     kept.flat_map(char::to_lowercase).collect()
 }
 
-/// The text of a file. Without a mark of its encoding, and if it is not UTF-8, it is Latin-1, for
-/// which the format was made.
+/// Decodes a file. If it has no BOM and is not UTF-8, it is read as Latin-1, the format's original
+/// encoding.
 ///
 /// # Errors
 ///
-/// As [`decode`], for a letter that Latin-1 does not have, and when other lines are UTF-8.
+/// Fails like [`decode`] if a byte is not a Latin-1 character, or if other lines are UTF-8.
 pub(super) fn decode_text(bytes: &[u8]) -> Result<String, TextDecodeError> {
     let mut lines = bytes.split(|byte| *byte == b'\n');
     match decode(bytes) {
@@ -66,7 +63,7 @@ pub(super) fn decode_text(bytes: &[u8]) -> Result<String, TextDecodeError> {
     }
 }
 
-/// Every property of `text`, in the order of the file.
+/// Returns the properties in file order.
 pub(super) fn parse(text: &str) -> Vec<Property> {
     let properties = logical_lines(text).into_iter().map(|(line, logical)| {
         let (name, value) = parse_line(&logical);
@@ -77,7 +74,7 @@ pub(super) fn parse(text: &str) -> Vec<Property> {
         .collect()
 }
 
-/// The properties that count, in the order in which they first appear, and those that a later one
+/// Returns the effective properties in order of first appearance, and those that a later line
 /// overrides.
 pub(super) fn deduplicate(properties: Vec<Property>) -> (Vec<Property>, Vec<OverriddenProperty>) {
     let mut effective: Vec<Property> = Vec::new();
@@ -102,7 +99,7 @@ pub(super) fn deduplicate(properties: Vec<Property>) -> (Vec<Property>, Vec<Over
     (effective, overridden)
 }
 
-/// Lines with continuations joined, without comments and empty ones.
+/// Joins continued lines, and drops comments and empty lines.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut pending: Option<(usize, String)> = None;
@@ -127,7 +124,6 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     lines
 }
 
-/// The apparent format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DetectedFormat {
     Properties,
@@ -136,14 +132,14 @@ pub(super) enum DetectedFormat {
     Unrecognized,
 }
 
-/// The apparent format of a text: Java reads any text as properties, even one in another format.
+/// Guesses the format. Parsing cannot detect it, because any text is a valid properties file.
 pub(super) fn detect_format(text: &str) -> DetectedFormat {
     let (mut has_yaml_parent, mut has_pair) = (false, false);
     for (_, line) in logical_lines(text) {
         let (name, separator, value) = split_raw_line(&line);
         match separator {
             Some('=') if !name.is_empty() => return DetectedFormat::Properties,
-            // In YAML this is the name above indented lines.
+            // In YAML, this is the key of a nested block.
             Some(':') if value.is_empty() => has_yaml_parent = true,
             _ => {}
         }
@@ -156,13 +152,14 @@ pub(super) fn detect_format(text: &str) -> DetectedFormat {
     }
 }
 
-/// Name and value of a logical line, unescaped.
+/// Returns the unescaped name and value.
 fn parse_line(line: &str) -> (String, String) {
     let (name, _, value) = split_raw_line(line);
     (unescape(name), unescape(value))
 }
 
-/// Name, separator and value of a logical line as they are written; a blank is a separator, too.
+/// Splits a line into name, separator and value, without unescaping. Whitespace alone also
+/// separates.
 fn split_raw_line(line: &str) -> (&str, Option<char>, &str) {
     let mut escaped = false;
     let end = line.find(|c: char| {
@@ -195,7 +192,7 @@ fn unescape(text: &str) -> String {
             let hex: String = chars.as_str().chars().take(4).collect();
             let digits = hex.len() == 4 && hex.bytes().all(|b| b.is_ascii_hexdigit());
             if let (true, Ok(unit)) = (digits, u16::from_str_radix(&hex, 16)) {
-                // Two of these units may form one character.
+                // Buffer the unit, because it may be half of a surrogate pair.
                 units.push(unit);
                 chars = chars.as_str().get(4..).unwrap_or_default().chars();
                 continue;
@@ -229,11 +226,11 @@ impl<'a> Placeholders<'a> {
         Self(pairs.collect())
     }
 
-    /// The value with `${name}` and `${name:default}` replaced.
+    /// Expands `${name}` and `${name:default}` in a value.
     ///
     /// # Errors
     ///
-    /// When a placeholder names something outside the file, or placeholders are nested too deeply.
+    /// Fails if a placeholder is unclosed or not defined in the file, or if a limit is exceeded.
     pub(super) fn resolve(&self, value: &str) -> Result<String, String> {
         let mut budget = MAX_EXPANSIONS;
         let text = self.expand(value, MAX_PLACEHOLDER_DEPTH, &mut budget)?;
@@ -270,7 +267,6 @@ impl<'a> Placeholders<'a> {
     }
 }
 
-/// The position of the brace that ends a placeholder.
 fn find_closing_brace(text: &str) -> Option<usize> {
     let mut depth = 0_usize;
     for (index, c) in text.char_indices() {

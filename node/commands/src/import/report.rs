@@ -1,6 +1,6 @@
-//! Prints the result for each property, for people and for scripts.
+//! Renders the import report as text or JSON.
 //!
-//! Decisions for the operator come first; properties that need the same decision are listed
+//! Decisions for the operator come first. Properties that need the same decision are listed
 //! together.
 
 use serde_json::{Value, json};
@@ -10,7 +10,6 @@ use super::convert::{ConfigImport, ImportStatus, PropertyOutcome};
 use super::rules;
 use castor_util::formatting::pluralize;
 
-/// Longest name and note shown in the table, in characters.
 const MAX_NAME_CHARS: usize = 120;
 const MAX_NOTE_CHARS: usize = 900;
 
@@ -23,7 +22,7 @@ struct PendingDecision<'a> {
 fn group_decisions(import: &ConfigImport) -> Vec<PendingDecision<'_>> {
     let mut decisions: Vec<PendingDecision<'_>> = Vec::new();
     for outcome in import.attention_items() {
-        // Among unknown properties, each kind is a decision of its own.
+        // Unknown properties are grouped only within one category.
         let is_same = |decision: &&mut PendingDecision<'_>| {
             decision.note == outcome.note
                 && (outcome.is_known()
@@ -44,7 +43,7 @@ fn group_decisions(import: &ConfigImport) -> Vec<PendingDecision<'_>> {
 }
 
 impl PendingDecision<'_> {
-    /// `12-24, 31`.
+    /// Formats the line numbers as ranges, such as `12-24, 31`.
     fn format_lines(&self) -> String {
         let mut ranges: Vec<(usize, usize)> = Vec::new();
         for line in self.outcomes.iter().map(|outcome| outcome.line) {
@@ -60,7 +59,8 @@ impl PendingDecision<'_> {
         labels.collect::<Vec<_>>().join(", ")
     }
 
-    /// Their names; the properties of one kind share one name.
+    /// Lists the property names. Several in the same category are shown as the category and a
+    /// count.
     fn format_names(&self) -> String {
         let mut categories: Vec<(String, Vec<&str>)> = Vec::new();
         for outcome in &self.outcomes {
@@ -100,7 +100,7 @@ fn format_attention_count(decisions: usize) -> String {
     format!("{count} your attention")
 }
 
-/// How many decisions there are, in the words of the table; `None` if there is none.
+/// Returns a sentence with the number of pending decisions, or `None` if there are none.
 pub(super) fn attention_summary(import: &ConfigImport) -> Option<String> {
     let count = group_decisions(import).len();
     (count > 0).then(|| format_attention_count(count))

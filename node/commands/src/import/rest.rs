@@ -11,7 +11,6 @@ use super::properties::{Placeholders, Property};
 use castor_config::redaction::redact_url;
 use castor_config::upstream::is_secure_url;
 
-/// The setting with the URL.
 pub(super) const SETTING: &str = "authn.rest.url";
 
 const RULES: FieldRules = &[
@@ -47,7 +46,6 @@ const RULES: FieldRules = &[
     ),
 ];
 
-/// Why a service is not imported.
 #[derive(Debug, thiserror::Error)]
 enum RestImportError {
     #[error("Castor has one REST service, so the users of this one cannot log in")]
@@ -64,7 +62,8 @@ enum RestImportError {
     RefusedByLoader(String),
 }
 
-/// The URL of a service that fits the other imported `settings`. The result for each property goes into `outcomes`.
+/// Returns the URL of the first service that is compatible with the other imported `settings`.
+/// Records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,

@@ -1,27 +1,27 @@
-//! The table of rules for the properties of Apereo CAS.
+//! The rules for importing the properties of Apereo CAS.
 //!
-//! Names are those of Apereo CAS 7; different names in versions 5 and 6 are next to them. A rule that
-//! ends in `.*` applies to all names below it that have no rule of their own; the longest name has
-//! priority.
+//! The names are those of Apereo CAS 7, followed by any different names in versions 5 and 6. A
+//! pattern that ends in `.*` matches all names below it. The longest match wins.
 
 use super::old_names::current_name;
 use super::properties::canonical;
 use super::sign_in;
 use super::values::{self, MappingResult};
 
-/// The result that a rule gives.
+/// How to import a property.
 #[derive(Clone, Copy)]
 pub(super) enum ImportRule {
-    /// Castor has these keys for it. The flag says whether a value that does not fit matters to security.
+    /// Converts the value to settings. The flag is true if a failed conversion is
+    /// security-relevant.
     Map(fn(&str) -> MappingResult, bool),
-    /// Castor does this without a key, or does not need it.
+    /// Castor needs no setting for this.
     NotNeeded(&'static str),
-    /// Castor does this without a key when the value is one of these (an empty one means unset); otherwise it
-    /// matters to security.
+    /// Castor needs no setting if the value is one of these, where empty means unset. Any other
+    /// value is security-relevant.
     NotNeededIf(&'static [&'static str], &'static str),
-    /// Not supported, and somebody may rely on it to keep people out.
+    /// Not supported, and might restrict access.
     Unsupported(&'static str),
-    /// Not supported, without any effect on who gets in.
+    /// Not supported, but irrelevant to access control.
     Dropped(&'static str),
 }
 
@@ -331,7 +331,7 @@ const RULES: &[(&str, ImportRule)] = &[
         "cas.sso.*",
         ImportRule::Unsupported("SSO is configured in each service definition"),
     ),
-    // Signing out.
+    // Logout.
     (
         "cas.logout.follow-service-redirects",
         ImportRule::Map(values::follow_redirects, false),
@@ -360,7 +360,7 @@ const RULES: &[(&str, ImportRule)] = &[
         "cas.slo.asynchronous",
         ImportRule::NotNeeded("logout requests are always sent in the background"),
     ),
-    // Definitions.
+    // Service registry.
     (
         "cas.service-registry.json.location",
         ImportRule::Map(values::services_folder, true),
@@ -408,7 +408,7 @@ const RULES: &[(&str, ImportRule)] = &[
         "cas.saml-core.*",
         ImportRule::Dropped("the other parts of /samlValidate responses cannot be changed"),
     ),
-    // Calls to applications.
+    // Outbound HTTP.
     (
         "cas.http-client.connection-timeout",
         ImportRule::Map(values::connect_timeout, false),
@@ -448,7 +448,7 @@ const RULES: &[(&str, ImportRule)] = &[
         "cas.http-client.*",
         ImportRule::Unsupported("requests to services are configured in [outbound]"),
     ),
-    // Operators.
+    // Operations.
     (
         "cas.audit.slf4j.*",
         ImportRule::NotNeeded("one JSON object per line, written to audit.output"),
@@ -622,7 +622,7 @@ const RULES: &[(&str, ImportRule)] = &[
     ),
 ];
 
-/// Words in the name of an unknown property that show that it may matter to security.
+/// An unknown property is treated as security-relevant if its name contains one of these.
 const SECURITY_KEYWORDS: [&str; 22] = [
     "auth",
     "access",
@@ -648,12 +648,11 @@ const SECURITY_KEYWORDS: [&str; 22] = [
     "risk",
 ];
 
-/// All rules.
 pub(super) fn all_rules() -> impl Iterator<Item = &'static (&'static str, ImportRule)> {
     RULES.iter().chain(sign_in::RULES)
 }
 
-/// The rule for the canonical name of a property in any version, and its position in the table.
+/// Returns the index and rule for a canonical property name from any CAS version.
 pub(super) fn find_rule(name: &str) -> Option<(usize, &'static ImportRule)> {
     let name = current_name(name);
     let mut best: Option<(usize, usize, &ImportRule)> = None;
@@ -666,7 +665,7 @@ pub(super) fn find_rule(name: &str) -> Option<(usize, &'static ImportRule)> {
             // A list may be written with one line for each item.
             None => name.split('[').next() == Some(pattern.as_str()),
         };
-        // A complete name has priority over a rule for everything below it.
+        // An exact name takes precedence over a wildcard with the same prefix.
         let specificity =
             pattern.trim_end_matches(".*").len() * 2 + usize::from(!pattern.ends_with(".*"));
         if is_match && best.is_none_or(|(w, ..)| specificity > w) {
@@ -676,14 +675,13 @@ pub(super) fn find_rule(name: &str) -> Option<(usize, &'static ImportRule)> {
     best.map(|(_, index, rule)| (index, rule))
 }
 
-/// Whether an unknown property may matter to security.
 pub(super) fn looks_security_relevant(name: &str) -> bool {
     SECURITY_KEYWORDS
         .iter()
         .any(|keyword| name.contains(keyword))
 }
 
-/// The kind of a property: the name of its rule, or the beginning of its own name.
+/// Returns the pattern of the property's rule, or else the first two segments of its name.
 pub(super) fn category(name: &str) -> String {
     match find_rule(&canonical(name)).and_then(|(index, _)| all_rules().nth(index)) {
         Some((pattern, _)) => (*pattern).to_owned(),

@@ -1,4 +1,4 @@
-//! The rules for signing in, for second factors and for SAML 2 applications.
+//! The import rules for authentication, MFA and the SAML 2 IdP.
 
 use toml::Value;
 
@@ -183,7 +183,7 @@ pub(super) const RULES: &[(&str, ImportRule)] = &[
             "attributes come from directories, databases and files: see authn.attributes",
         ),
     ),
-    // Other providers. `upstream` reads the properties of each.
+    // External IdPs. The `upstream` module converts the properties of each.
     (
         "cas.authn.pac4j.*",
         ImportRule::Unsupported(
@@ -337,7 +337,7 @@ pub(super) const RULES: &[(&str, ImportRule)] = &[
         "cas.authn.mfa.*",
         ImportRule::Unsupported("the supported factors are TOTP, security keys and Duo"),
     ),
-    // SAML 2 applications.
+    // The SAML 2 IdP.
     (
         "cas.authn.saml-idp.core.entity-id",
         ImportRule::Map(entity_id, true),
@@ -356,7 +356,7 @@ pub(super) const RULES: &[(&str, ImportRule)] = &[
     ),
 ];
 
-/// The kinds that everybody needs one of.
+/// Maps a global MFA trigger to `factors.demanded_of = ["*"]`.
 fn global_mfa_provider(value: &str) -> MappingResult {
     let providers = value.split(',').map(str::trim);
     let mut providers = providers.filter(|provider| !provider.is_empty()).peekable();

@@ -1,7 +1,8 @@
-//! `cas.authn.ldap[n].principal-transformation.*`: what becomes of a typed name before people are searched.
+//! Imports `cas.authn.ldap[n].principal-transformation.*`, which rewrites user names before the
+//! search.
 //!
-//! Castor only drops domains, and only those that a pattern names. Everything else is the operator's decision, because it
-//! decides who somebody is.
+//! Only patterns that strip literal domains are converted. Everything else is left to the operator,
+//! because it determines a user's identity.
 
 use std::collections::BTreeSet;
 
@@ -11,9 +12,8 @@ use super::convert::PropertyOutcome;
 use super::directories::{self, FieldMapping, record_mapping};
 use super::properties::{Placeholders, Property};
 
-/// The key that has the domains.
 pub(super) const SETTING: &str = "authn.drop_domains";
-/// The beginning of the fields, in the form in which Spring compares them.
+/// In canonical form.
 pub(super) const FIELD_PREFIX: &str = "principaltransformation.";
 
 const UNSUPPORTED_PATTERN_NOTE: &str = "Castor strips only the domains listed in authn.drop_domains, such as [\"EXAMPLE\", \
@@ -25,7 +25,8 @@ const AFFIX_NOTE: &str =
 const CASE_NOTE: &str =
     "services receive the user name as stored in the directory: check that its case is right there";
 
-/// The domains that all directories drop. The result for each property goes into `outcomes`, by its line.
+/// Returns the domains to strip, if all directories agree on them. Records the result for each
+/// property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -79,10 +80,11 @@ pub(super) fn import(
     all_agree.then_some(value)
 }
 
-/// The domains that a pattern drops from a name: `example.edu` for `(.+)@example\.edu`, `EXAMPLE` for `EXAMPLE\\(.+)`.
+/// Returns the domains that a pattern strips: `example.edu` for `(.+)@example\.edu`, or `EXAMPLE`
+/// for `EXAMPLE\\(.+)`.
 fn stripped_domains(pattern: &str) -> Option<Vec<String>> {
     let pattern = pattern.trim().trim_start_matches('^').trim_end_matches('$');
-    // The name is the first group that is kept.
+    // The user name is the first capturing group.
     let is_capturing = |index: &usize| {
         !pattern
             .get(index + 1..)
@@ -106,7 +108,7 @@ fn stripped_domains(pattern: &str) -> Option<Vec<String>> {
     domains.iter().all(is_valid).then_some(domains)
 }
 
-/// What is in a group that ends so: `@example.edu` of `(?:@example.edu)?`.
+/// Removes an enclosing group that ends in `end`: `(?:@example.edu)?` becomes `@example.edu`.
 fn unwrap_group<'a>(part: &'a str, end: &str) -> &'a str {
     let inner = part.strip_prefix("(?:").or_else(|| part.strip_prefix('('));
     inner

@@ -1,12 +1,12 @@
-//! Converts the values of Apereo's properties into Castor's keys.
+//! Converts the values of Apereo CAS properties to Castor settings.
 
 use castor_url::Url;
 use toml::Value;
 
-/// Keys of castor.toml with their values.
+/// Setting names and their values.
 pub(super) type SettingList = Vec<(&'static str, Value)>;
 
-/// The result for a value; an error says why Castor has no counterpart.
+/// The settings for a value, or why Castor has no equivalent.
 pub(super) type MappingResult = Result<SettingList, String>;
 
 pub(super) fn string_setting(key: &'static str, value: impl Into<String>) -> SettingList {
@@ -28,7 +28,7 @@ pub(super) fn bypass_approval(value: &str) -> MappingResult {
     )])
 }
 
-/// Milliseconds of `PT8H`, `P14D`, `28800` (in `unit_ms`) or Spring's `8h`.
+/// Parses `PT8H`, `P14D`, Spring's `8h`, or a bare number of `unit_ms`.
 pub(super) fn parse_duration_ms(value: &str, unit_ms: u64) -> Result<u64, String> {
     let invalid = || "is not a duration".to_owned();
     if let Ok(number) = value.parse::<i64>() {
@@ -60,7 +60,7 @@ fn unlimited_error() -> String {
     "means no limit, and Castor needs one".to_owned()
 }
 
-/// The part of an ISO 8601 duration after the `P`, in milliseconds.
+/// Parses the part of an ISO 8601 duration after the `P`, into milliseconds.
 fn parse_iso_duration(iso: &str) -> Option<u64> {
     let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
     let from_days = sum_components(days, &[('W', 604_800_000), ('D', 86_400_000)])?;
@@ -89,7 +89,7 @@ fn sum_components(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
     text.is_empty().then_some(sum)
 }
 
-/// A duration in Castor's form, in the largest unit that is exact.
+/// Uses the largest unit that represents the duration exactly.
 pub(super) fn format_duration(ms: u64) -> String {
     let units = [
         ("d", 86_400_000),
@@ -106,7 +106,7 @@ pub(super) fn format_duration(ms: u64) -> String {
     )
 }
 
-/// A lifetime in seconds or as a duration.
+/// Maps a lifetime that is given in seconds or as a duration.
 fn lifetime(key: &'static str, value: &str) -> MappingResult {
     match parse_duration_ms(value, 1000)? {
         0 => Err(unlimited_error()),
@@ -152,7 +152,7 @@ pub(super) fn pin_to_session(value: &str) -> MappingResult {
     ])
 }
 
-/// With this policy, Apereo CAS refuses a sign-in when the person has a session already.
+/// With this policy, Apereo CAS refuses a login if the user already has a session.
 pub(super) fn unique_principal(value: &str) -> MappingResult {
     if !parse_bool(value)? {
         return Ok(Vec::new());
@@ -170,7 +170,7 @@ pub(super) fn pt_lifetime(value: &str) -> MappingResult {
     lifetime("tickets.pt.life", value)
 }
 
-/// Failures before Apereo CAS refuses a sign-in; 0 and less switch its throttling off.
+/// Maps the number of failures before a lockout. Zero or less disables throttling.
 pub(super) fn throttle_threshold(value: &str) -> MappingResult {
     match value.parse::<i64>() {
         Ok(..=0) => Ok(vec![("authn.throttle.enabled", false.into())]),
@@ -180,12 +180,12 @@ pub(super) fn throttle_threshold(value: &str) -> MappingResult {
     }
 }
 
-/// For how long failures count, in seconds.
+/// Maps the period, in seconds, over which failures are counted.
 pub(super) fn throttle_range(value: &str) -> MappingResult {
     match value.parse::<i64>() {
         Ok(..=0) => Ok(Vec::new()),
         Ok(seconds @ 1..=3600) => {
-            // The shortest window that Castor has counts more failures than the property asks for.
+            // Raising the window to Castor's minimum only makes throttling stricter.
             let window = format_duration(seconds.max(60).unsigned_abs() * 1_000);
             let mut settings = string_setting("authn.throttle.window", window.as_str());
             if seconds < 300 {
@@ -198,8 +198,7 @@ pub(super) fn throttle_range(value: &str) -> MappingResult {
     }
 }
 
-/// How long Apereo CAS refuses. This becomes Castor's longest pause, because the first ones are
-/// shorter.
+/// Maps the lockout duration to Castor's maximum delay. Castor's first lockouts are shorter.
 pub(super) fn throttle_lockout(value: &str) -> MappingResult {
     match parse_duration_ms(value, 1000)? {
         0 => Ok(Vec::new()),
@@ -278,7 +277,7 @@ pub(super) fn context_path(value: &str) -> MappingResult {
     Ok(string_setting("http.prefix", trim_trailing_slash(value)))
 }
 
-/// A path without its trailing slash, except for the root.
+/// Keeps the slash of the root path.
 fn trim_trailing_slash(path: &str) -> &str {
     match path.trim_end_matches('/') {
         "" => "/",
@@ -286,7 +285,7 @@ fn trim_trailing_slash(path: &str) -> &str {
     }
 }
 
-/// `https://sso.example.org/cas`: the public URL, and the path in it.
+/// Maps a URL such as `https://sso.example.org/cas` to the public URL and the path prefix.
 pub(super) fn server_prefix(value: &str) -> MappingResult {
     let host = Url::parse(value).map_or(value, |url| url.without_scheme());
     let path = trim_trailing_slash(
@@ -307,7 +306,7 @@ pub(super) fn server_prefix(value: &str) -> MappingResult {
     Ok(settings)
 }
 
-/// Attributes that Apereo CAS releases in addition to those of each definition.
+/// Reports the attributes that Apereo CAS releases to every service.
 pub(super) fn default_released_attributes(value: &str) -> MappingResult {
     let names: Vec<&str> = value
         .split(',')

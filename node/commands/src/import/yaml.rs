@@ -1,15 +1,15 @@
-//! Flattens configuration in YAML to the names of a properties file, as Spring does.
+//! Flattens YAML configuration to properties, as Spring does.
 
 use super::properties::Property;
 use castor_services::json::{JsonError, JsonNode, JsonValue};
 use castor_services::yaml::parse_documents;
 use castor_util::text::look_alike_hint;
 
-/// Every value in `text`, in the order of the file, with the name that Spring gives it.
+/// Returns every value in file order, under its Spring property name.
 ///
 /// # Errors
 ///
-/// The first line with a mistake, and the reason.
+/// Returns the line and reason of the first syntax error.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, String> {
     let mut properties = Vec::new();
     let result = parse_documents(text).and_then(|documents| {
@@ -58,7 +58,7 @@ fn flatten(name: String, node: &JsonNode, line: u32, properties: &mut Vec<Proper
             return;
         }
         JsonValue::Array(items) => {
-            // A list of plain values is one value.
+            // A list of scalars becomes one comma-separated value.
             let scalars: Option<Vec<String>> =
                 items.iter().map(|item| scalar_text(&item.value)).collect();
             let Some(scalars) = scalars else {
@@ -69,7 +69,7 @@ fn flatten(name: String, node: &JsonNode, line: u32, properties: &mut Vec<Proper
             };
             scalars.join(",")
         }
-        // The line break that ends a block of text is not meant.
+        // Drop the trailing newline of a block scalar.
         value => scalar_text(value)
             .unwrap_or_default()
             .trim_end_matches('\n')

@@ -1,4 +1,4 @@
-//! `castor oidc add|show`: connects an application, and prints what to type into its settings.
+//! `castor oidc add|show`: registers an OIDC client, and prints the settings to enter in it.
 
 use anyhow::anyhow;
 use clap::Args;
@@ -135,7 +135,8 @@ pub(super) fn add(args: &AddClientArgs) -> CommandResult {
     Ok(())
 }
 
-/// Names the claims that nobody has. The application is added already, so a node that cannot tell is no failure.
+/// Warns about claims that no user has. Errors are ignored, because the client is already
+/// registered.
 fn warn_missing_claims(client: &AdminClient, claims: &[String]) {
     if claims.is_empty() {
         return;
@@ -182,7 +183,7 @@ pub(super) fn show(args: &ShowClientArgs) -> CommandResult {
     )
 }
 
-/// The addresses of the provider. Says what else it needs.
+/// Also warns if the provider has no signing key yet.
 fn fetch_endpoints(client: &AdminClient) -> Result<OidcEndpoints, CommandError> {
     let provider: OidcProvider = parse_response(&client.get(&format!("{API_PATH}/provider"))?)?;
     if !provider.signs {
@@ -204,7 +205,7 @@ struct ClientOutput<'a> {
     client: &'a OidcClient,
     #[serde(flatten)]
     provider: &'a OidcEndpoints,
-    /// In the words of the application.
+    /// The settings in the syntax of the application given with `--for`.
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<String>,
 }

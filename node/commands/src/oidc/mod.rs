@@ -1,4 +1,4 @@
-//! `castor oidc`: applications that speak OpenID Connect, and the keys with which the provider signs.
+//! `castor oidc`: registers OpenID Connect clients, and manages the provider's signing keys.
 
 mod add;
 
@@ -171,7 +171,7 @@ fn change_key(common: &OidcCommonArgs, path: &str, kid: &str) -> CommandResult {
     print_keys(common, &post(common, path, &json!(request))?)
 }
 
-/// The key that signed there signs here, too.
+/// Imports all keys, and activates the one that was current in Apereo CAS.
 fn import_keys(file: &std::path::Path, common: &OidcCommonArgs) -> CommandResult {
     let file_name = || file.display().to_string();
     let text = castor_config::source::read_bounded(file).map(Zeroizing::new);

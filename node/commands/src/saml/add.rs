@@ -1,4 +1,4 @@
-//! `castor saml add`: connects an application, or gives one that is connected new metadata.
+//! `castor saml add`: registers an SP, or replaces the metadata of a registered one.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     let text = read_metadata(&args.file).with_context(|| file.to_string())?;
     let now = Clock::system().timestamp();
     let sp = uploaded::parse(&text, now);
-    // The cause is in the message already.
+    // The message already includes the cause.
     let sp = sp.map_err(|error| anyhow!("{file}: {error}"))?;
     let client = AdminClient::new(&args.common.node)?;
     let stored = documents::fetch_all(&client, SERVICES)?;
@@ -140,7 +140,7 @@ pub(super) fn read_metadata(path: &Path) -> anyhow::Result<String> {
     Ok(decode(&bytes)?.into_owned())
 }
 
-/// The stored definition for this application alone: its id, what it says, and its version.
+/// Returns the id, content and version of the stored definition for exactly this SP.
 fn find_existing(
     stored: &[FetchedVersion],
     sp: &ServiceProvider,
@@ -152,7 +152,7 @@ fn find_existing(
     stored.find(|(_, document, _)| uploaded::is_dedicated_to(document, &sp.entity_id))
 }
 
-/// Applications can be connected before anybody can sign in to them.
+/// SPs can be registered before the IdP has an entity id and a key, but logins fail until it does.
 pub(super) fn warn_if_idp_incomplete(client: &AdminClient) {
     let response = client.get("/admin/v1/saml");
     let Ok(status) = response.and_then(|response| parse_response::<SamlReport>(&response)) else {

@@ -1,6 +1,7 @@
-//! `castor saml federation add`: writes the one definition that serves all services of a federation.
+//! `castor saml federation add`: writes a single definition for all SPs of a federation.
 //!
-//! All identifiers of people depend on the salt in it. So a second run keeps the salt, and a second federation gets the same.
+//! Every user identifier depends on the salt in that definition. Running the command again
+//! therefore keeps the salt, and a second federation reuses it.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,7 @@ use castor_services::{json as source, uploaded};
 use castor_util::clock::{Clock, Rng};
 use castor_util::text;
 
-/// Behind all other definitions. Those from Apereo CAS often have orders of several thousands.
+/// Sorts after all other definitions. Those from Apereo CAS often have orders in the thousands.
 const EVALUATION_ORDER: i64 = 2_000_000_000;
 const POLICY_FIELD: &str = "attributeReleasePolicy";
 const USERNAME_FIELD: &str = "usernameAttributeProvider";
@@ -175,7 +176,7 @@ fn metadata_location(args: &AddFederationArgs) -> String {
     format!("{base}/entities/{{0}}")
 }
 
-/// The absolute path of the file, and its certificates.
+/// Returns the absolute path of the file, and its certificates.
 fn read_signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
     let name = || file.display().to_string();
     let text = pem::read_certificate_text(file).with_context(name)?;
@@ -193,7 +194,8 @@ fn read_signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
     Ok((std::path::absolute(file)?, certificates))
 }
 
-/// The stored definitions with Castor's policy for federations: id, what it says, and version.
+/// Returns the id, content and version of each stored definition that uses the federation release
+/// policy.
 fn find_federations(stored: &[FetchedVersion]) -> Vec<(String, Value, String)> {
     let federations = stored.iter().filter_map(|entry| {
         let mut document = to_json_with_secrets(&source::parse(entry.content.as_deref()?).ok()?);
@@ -203,7 +205,7 @@ fn find_federations(stored: &[FetchedVersion]) -> Vec<(String, Value, String)> {
     federations.collect()
 }
 
-/// Castor's policy, or the first such one in a chain.
+/// Finds the first federation release policy, also inside a policy chain.
 fn federation_policy_mut(policy: &mut Value) -> Option<&mut Value> {
     if policy["@class"] == FEDERATION_POLICY {
         return Some(policy);
@@ -220,7 +222,7 @@ fn new_definition(id: u64, location: &str) -> Value {
     document["name"] = json!("Federation");
     document["evaluationOrder"] = json!(EVALUATION_ORDER);
     document["metadataLocation"] = json!(location);
-    // Federations publish keys for this, and expect it.
+    // Federations publish encryption keys and expect them to be used.
     document["encryptAssertions"] = json!(true);
     document["encryptionOptional"] = json!(true);
     document[POLICY_FIELD] = json!({
@@ -243,7 +245,8 @@ fn set_policy(document: &mut Value, args: &AddFederationArgs) {
     }
 }
 
-/// The `usernameAttributeProvider` with the salt: the one that there is, as far as the options say nothing else.
+/// Builds the `usernameAttributeProvider` that holds the salt. It keeps the values of `previous`
+/// that no option overrides.
 fn build_username_provider(
     previous: Option<&Value>,
     args: &AddFederationArgs,
@@ -274,7 +277,7 @@ fn build_username_provider(
     Ok(provider)
 }
 
-/// Blanks within a salt belong to it; a byte-order mark and the end of the line do not.
+/// Spaces inside the salt are significant. A BOM and the trailing newline are not.
 fn read_salt(file: &Path) -> anyhow::Result<String> {
     let text = zeroize::Zeroizing::new(read_bounded(file)?);
     let salt = text.trim_end_matches(['\n', '\r']);

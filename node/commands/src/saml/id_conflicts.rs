@@ -1,19 +1,19 @@
-//! Finds the user names of a table whose ids may be those of somebody else.
+//! Finds the users in a `shibpid` table whose persistent IDs might belong to another user.
 //!
-//! A Shibboleth identity provider finds ids by `localId`, and Castor by user name. A user name can have been given to another
-//! person, and a person can have got another user name. The newest row tells how it is at present.
+//! Shibboleth looks up IDs by `localId`, and Castor by user name. The two disagree if a name was
+//! reassigned or a user was renamed. The newest row reflects the current state.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::shibpid::ShibpidRow;
 use castor_user::UserKey;
 
-/// What nobody but an operator can decide.
+/// Conflicts that only the operator can resolve.
 #[derive(Debug, Default)]
 pub(super) struct OwnerConflicts {
-    /// The user names, without differences in case.
+    /// The normalized names of the affected users.
     pub(super) users: BTreeSet<UserKey>,
-    /// What is unclear, and what to do.
+    /// A description of each conflict, with its remedy.
     pub(super) reasons: BTreeSet<String>,
 }
 
@@ -26,7 +26,7 @@ impl OwnerConflicts {
         }
         let mut conflicts = Self::default();
         let mut owners: HashMap<(&str, &str), &ShibpidRow> = HashMap::new();
-        // Nobody gets a deactivated id, so it does not matter whose it was.
+        // A deactivated ID is never issued, so its owner does not matter.
         for entry in entries.iter().filter(|entry| !entry.is_deactivated) {
             let name = UserKey::new(&entry.user);
             let ShibpidRow { user, local_id, .. } = entry;
@@ -40,7 +40,7 @@ impl OwnerConflicts {
             }
             let id = (entry.sp.as_str(), entry.persistent_id.as_str());
             let owner = owners.entry(id).or_insert(entry);
-            // A row without an id is refused by itself.
+            // Rows without an ID are rejected elsewhere.
             if !entry.persistent_id.is_empty() && UserKey::new(&owner.user) != name {
                 conflicts.reasons.insert(format!(
                     "{} and {user} have the same persistentId at {}: remove the wrong row",

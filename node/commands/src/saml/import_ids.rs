@@ -1,4 +1,4 @@
-//! `castor saml import-ids`: takes over the persistent names that a Shibboleth identity provider has stored in its database.
+//! `castor saml import-ids`: imports the persistent IDs stored in the database of a Shibboleth IdP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,11 +20,11 @@ use castor_config::source::read_up_to;
 use castor_user::UserKey;
 use castor_util::formatting::pluralize;
 
-/// Largest file that is read: about a million rows.
+/// About a million rows.
 const MAX_FILE_BYTES: u64 = 256 << 20;
-/// About so many names are in one request.
+/// Approximate, because a document is never split.
 const IDS_PER_REQUEST: usize = 5_000;
-/// So many lines that cannot be taken are named; the others are counted.
+/// Further errors are only counted.
 const MAX_LISTED_ERRORS: usize = 20;
 
 /// Imports stored persistent IDs from the database of a Shibboleth IdP, so that SPs continue to
@@ -63,15 +63,16 @@ pub(super) struct ImportIdsArgs {
     common: SamlCommonArgs,
 }
 
-/// What a table has.
+/// The parsed contents of an exported table.
 #[derive(Debug, Default)]
 struct PersistentIdImport {
-    /// By document, and within it by application and folded user name: so every document is written once.
+    /// Keyed by document, then by SP and normalized user name, so that each document is written
+    /// once.
     ids_by_document: BTreeMap<String, BTreeMap<(String, UserKey), ImportedNameId>>,
-    /// The identity providers that have given out names.
+    /// The IdPs that issued the IDs.
     issuers: BTreeSet<String>,
     deactivated: usize,
-    /// How many rows have a name that the application has chosen.
+    /// The number of rows with a `peerProvidedId`.
     peer_provided: usize,
     rejected: Vec<String>,
 }
@@ -164,7 +165,7 @@ fn to_record(entry: &ShibpidRow) -> ImportedNameId {
     }
 }
 
-/// Stops the import at a row that does not say whose id is in force. Without the row, an older id could be used.
+/// Aborts on a row whose owner, age or status is unclear. Skipping it could reactivate an older ID.
 fn check_required_columns(entry: &ShibpidRow, line: usize) -> anyhow::Result<()> {
     if entry.local_id.is_empty() || !is_sortable_date(&entry.created) {
         bail!("line {line} needs a localId, and a creationDate such as 2026-01-31 10:00:00");
@@ -177,7 +178,8 @@ fn check_required_columns(entry: &ShibpidRow, line: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Whether dates of this form can be sorted as text. Databases write none as zeros, which is the oldest.
+/// Returns whether a date sorts correctly as text. Databases write a missing date as zeros, which
+/// sorts first.
 fn is_sortable_date(text: &str) -> bool {
     let mut chars = text.chars();
     let matches_pattern = |expected| match (expected, chars.next()) {
@@ -188,7 +190,8 @@ fn is_sortable_date(text: &str) -> bool {
 }
 
 impl PersistentIdImport {
-    /// Reads a table. Without a `wish` to remove ids, people whose ids may be those of somebody else are left out.
+    /// Parses a table. Unless IDs are being removed, users whose IDs might belong to another user
+    /// are skipped.
     fn parse(text: &str, issuer: Option<&str>, action: NameIdAction) -> anyhow::Result<Self> {
         let mut import = Self::default();
         let mut rows = Vec::new();
@@ -245,7 +248,7 @@ impl PersistentIdImport {
         Ok(import)
     }
 
-    /// Takes a row that is newer than all before.
+    /// Rows must be added from oldest to newest.
     fn add_row(&mut self, entry: &ShibpidRow) {
         let mut record = to_record(entry);
         if record.validate().is_err() {
@@ -263,13 +266,13 @@ impl PersistentIdImport {
             .or_default();
         let previous = document.entry((record.entity_id.clone(), user));
         let previous = previous.or_default();
-        // Of several ids, a Shibboleth identity provider gives out the newest.
+        // Of several IDs, Shibboleth issues the newest.
         record.revoked.append(&mut previous.revoked);
         record.revoked.extend(previous.name.take());
         *previous = record;
     }
 
-    /// The names for each request: whole documents.
+    /// Groups the IDs into requests, without splitting a document.
     fn batches(&self) -> impl Iterator<Item = Vec<&ImportedNameId>> {
         let mut documents = self.ids_by_document.values().peekable();
         std::iter::from_fn(move || {
@@ -328,7 +331,7 @@ mod tests {
         PersistentIdImport::parse(rows, None, NameIdAction::Import).unwrap()
     }
 
-    /// Application, person, and the id if it counts.
+    /// Returns each SP, user and active ID.
     fn ids(import: &PersistentIdImport) -> BTreeSet<(&str, &str, Option<&str>)> {
         let names = import.batches().flatten().map(|item| {
             let name = item.name.as_deref();
@@ -363,7 +366,8 @@ mod tests {
         let head = ROWS.lines().next().unwrap();
         let joe = "idp,wiki,J,joe,9,,2020-01-01,";
         for (rows, expected) in [
-            // The user name belongs to another person, also if she has been elsewhere alone, or has no id any more.
+            // The user name was reassigned, even if its new owner has used only other SPs or has no
+            // active ID.
             (
                 "idp,wiki,A,jane,1,,2015-01-01,\nidp,wiki,B,jane,2,,2021-01-01,",
                 "jane has the localId 1 and the newer 2: remove",
@@ -376,7 +380,7 @@ mod tests {
                 "idp,wiki,A,jane,1,,2015-01-01,\nidp,wiki,B,jane,2,,2021-01-01,2022-01-01",
                 "jane has the localId 1 and the newer 2: remove",
             ),
-            // The person has another user name.
+            // The user was renamed.
             (
                 "idp,wiki,A,jane,1,,2015-01-01,\nidp,moodle,B,jsmith,1,,2021-01-01,",
                 "the localId 1 has the principalName jane and the newer jsmith: write",

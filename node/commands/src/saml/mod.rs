@@ -159,7 +159,8 @@ fn read_pem(path: &Path) -> anyhow::Result<Zeroizing<String>> {
     castor_config::pem::read_text(path).with_context(|| path.display().to_string())
 }
 
-/// A new key, and a certificate for it that only carries the key: applications compare it with the metadata.
+/// Generates an RSA key and a self-signed certificate. The certificate only carries the key; SPs
+/// compare it with the metadata.
 pub fn generate_signing_key(
     bits: u32,
     days: u32,
@@ -216,7 +217,7 @@ fn change_key(common: &SamlCommonArgs, action: &str, id: &str, message: &str) ->
     Ok(())
 }
 
-/// Returns the ids of the keys in an answer.
+/// Returns the ids of the keys.
 fn print_added_keys(
     common: &SamlCommonArgs,
     response: &Value,
@@ -281,7 +282,7 @@ fn import_key(folder: &Path, common: &SamlCommonArgs) -> CommandResult {
     Ok(())
 }
 
-/// The definitions of an application, by name and id; a federation has many.
+/// Lists an SP's definitions by name and id, abbreviated because a federation can have many.
 fn format_definitions(sp: &ServiceProviderInfo) -> Option<String> {
     let ids = sp.definitions.iter().flatten();
     let names = sp.names.iter().zip(ids);

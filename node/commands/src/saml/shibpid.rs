@@ -1,11 +1,12 @@
-//! Reads the table `shibpid` of a Shibboleth identity provider as MySQL, PostgreSQL and spreadsheets write it.
+//! Parses the `shibpid` table of a Shibboleth IdP, as exported by MySQL, PostgreSQL or a
+//! spreadsheet.
 
 use anyhow::bail;
 use zeroize::Zeroizing;
 
 use crate::csv_rows::{self, CsvRow};
 
-/// The columns, in the order of a table without their names.
+/// The columns, in the order assumed for a file without a header.
 const COLUMNS: [&str; 8] = [
     "localEntity",
     "peerEntity",
@@ -16,11 +17,11 @@ const COLUMNS: [&str; 8] = [
     "creationDate",
     "deactivationDate",
 ];
-/// Without the others nobody can tell whose an id is, and whether it still counts.
+/// All other columns are needed to determine an ID's owner and whether it is active.
 const OPTIONAL_COLUMNS: [&str; 2] = ["localEntity", "peerProvidedId"];
-/// What programs write for a missing date, besides a spelling of NULL.
+/// What tools write for a missing date, other than variants of NULL.
 const MISSING_DATE_MARKERS: [&str; 6] = ["none", "nil", "n/a", "nan", "nat", "-"];
-/// Dates that programs write in place of NULL, but that a database could also hold.
+/// Dates that tools write in place of NULL, but that could also be real values.
 const PLACEHOLDER_DATES: [&str; 5] = [
     "0001-01-01",
     "1899-12-3",
@@ -29,29 +30,29 @@ const PLACEHOLDER_DATES: [&str; 5] = [
     "9999-",
 ];
 
-/// A row.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ShibpidRow {
-    /// The identity provider that gave out the name.
+    /// The IdP that issued the ID.
     pub(super) issuer: Option<String>,
     pub(super) sp: String,
     pub(super) user: String,
     pub(super) persistent_id: String,
-    /// By which the identity provider knows the person.
+    /// The IdP's key for the user.
     pub(super) local_id: String,
-    /// When it gave out the name, in a form that can be sorted; empty if that is not known.
+    /// The creation date in sortable form, or empty if unknown.
     pub(super) created: String,
     pub(super) is_deactivated: bool,
     /// The deactivationDate is neither a date nor NULL.
     pub(super) is_deactivation_unclear: bool,
-    /// Whether the application wanted another name.
+    /// Whether the SP supplied its own identifier.
     pub(super) is_peer_provided: bool,
 }
 
-/// The rows with their lines, or why one cannot be used.
+/// Returns each row, or why it is unusable, with its line number.
 ///
 /// # Errors
-/// It is no such table.
+///
+/// Fails if the text is not an export of this table.
 pub(super) fn parse_rows(
     text: &str,
 ) -> anyhow::Result<impl Iterator<Item = (usize, Result<ShibpidRow, String>)>> {
@@ -98,7 +99,7 @@ pub(super) fn parse_rows(
 }
 
 fn parse_row(row: &[Zeroizing<String>], indexes: [Option<usize>; 8]) -> ShibpidRow {
-    // MySQL writes a backslash twice.
+    // MySQL escapes backslashes.
     let cells = indexes.map(|index| Some(row.get(index?)?.replace("\\\\", "\\")));
     let [
         issuer,
@@ -133,13 +134,13 @@ fn parse_row(row: &[Zeroizing<String>], indexes: [Option<usize>; 8]) -> ShibpidR
 
 fn is_null(cell: &str) -> bool {
     let word = cell.trim_matches(['(', ')', '<', '>', '[', ']', '{', '}']);
-    // Some versions of MySQL have a date of zeros.
+    // Some MySQL versions use a zero date for NULL.
     matches!(cell, "" | "\\N")
         || word.eq_ignore_ascii_case("null")
         || cell.starts_with("0000-00-00")
 }
 
-/// Whether a cell is a date in the order of any country, perhaps with the name of the month.
+/// Accepts any order of day, month and year, and month names.
 fn is_date(cell: &str) -> bool {
     let parts = cell
         .split(|c: char| !c.is_alphanumeric())
@@ -152,7 +153,8 @@ fn is_date(cell: &str) -> bool {
         && !PLACEHOLDER_DATES.iter().any(|date| cell.starts_with(date))
 }
 
-/// Whether a spreadsheet or an editor has changed an id. Spreadsheets take one that begins with `+` for a formula.
+/// Returns whether a spreadsheet or an editor has altered an ID. Spreadsheets treat a leading `+`
+/// as a formula.
 pub(super) fn is_mangled(id: &str) -> bool {
     let is_error =
         id.starts_with('#') && (id.ends_with(['?', '!']) || id == "#N/A") || id.starts_with("Err:");

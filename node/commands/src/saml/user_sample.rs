@@ -1,4 +1,5 @@
-//! Tells whether Castor knows the people in an imported table: their names may have another form, such as an address for mail.
+//! Checks whether Castor knows the users in an imported table, which might name them differently,
+//! for example by email address.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +12,20 @@ use castor_cluster::documents::name_ids::ImportedNameId;
 use castor_user::UserKey;
 use castor_util::formatting::pluralize;
 
-/// So many people are looked up: enough to notice names of another form, and few enough for a directory.
+/// Large enough to detect a different naming scheme, and small enough not to strain a directory.
 const SAMPLE_SIZE: usize = 200;
-/// So many unknown people are named.
 const MAX_LISTED_USERS: usize = 5;
 
-/// Some people of the table, or all.
+/// The result of looking up a sample of the users.
 pub(super) struct UserSample {
-    /// How many there are.
     pub(super) size: usize,
-    /// Those that are in no source of accounts.
+    /// The sampled users that no account source knows.
     pub(super) unknown: Vec<String>,
 }
 
 impl UserSample {
-    /// `None` if the node cannot tell. The documents that have the names are chosen by a digest, so the first people are as good
-    /// as any.
+    /// Returns `None` if the node cannot look them up. `names` is ordered by a hash of the user
+    /// name, so its first users are a fair sample.
     pub(super) fn look_up<'a>(
         client: &AdminClient,
         names: impl Iterator<Item = &'a ImportedNameId>,
@@ -49,7 +48,6 @@ impl UserSample {
         })
     }
 
-    /// What the operator should look at.
     pub(super) fn warning(&self) -> Option<String> {
         let examples: Vec<&str> = self
             .unknown

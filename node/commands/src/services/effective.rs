@@ -1,6 +1,7 @@
-//! Definitions and settings as a running node has them: its files, and what the cluster keeps.
+//! Loads the effective service definitions and settings: a node's files combined with the documents
+//! stored in the cluster.
 //!
-//! Promises: works without a node, and says whether one was asked. Does not: change anything.
+//! If no node is running, only the files are used, with a warning.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -22,12 +23,11 @@ use castor_services::stored::StoredDefinition;
 use castor_user::User;
 use castor_util::formatting::pluralize;
 
-/// How long the node may take; then its files are enough.
+/// After this, the command continues with the files alone.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most files in one line.
 const MAX_LISTED_FILES: usize = 20;
 
-/// Reads the files of a configuration, and asks its node for the rest.
+/// Loads the definition files, and fetches the stored definitions from the node.
 pub(super) fn load_services(
     config: &Config,
     socket: Option<PathBuf>,
@@ -73,7 +73,8 @@ pub(super) fn load_services(
     Ok(loaded)
 }
 
-/// Names definitions without a file, which a node takes for missing by mistake.
+/// Lists the definitions that stay in effect because the node assumes that their files were removed
+/// by accident.
 fn missing_files_warning(missing: &MissingDefinitions, folder: &Path) -> Option<String> {
     let files = missing.files.iter();
     let names = files.map(|file| {
@@ -99,8 +100,7 @@ fn missing_files_warning(missing: &MissingDefinitions, folder: &Path) -> Option<
     })
 }
 
-/// The configuration in force: what the cluster has set, and what a configuration says. With `tells`, it says when only the
-/// second was read.
+/// Merges the cluster-wide settings into `local`, if the node is reachable.
 pub(crate) fn load_config(
     local: &LoadedConfig,
     warn_if_offline: bool,
@@ -134,8 +134,7 @@ fn fetch_settings(client: &AdminClient) -> anyhow::Result<ClusterSettingMap> {
     Ok(documents.collect())
 }
 
-/// The name of a person at a SAML application, and the attributes that it gets with stored names in them. `None` if the node
-/// cannot serve the application.
+/// Asks the node for a user's NameID and attributes at an SP, including stored IDs.
 pub(super) fn fetch_saml_identity(
     client: &AdminClient,
     entity_id: &str,

@@ -1,4 +1,5 @@
-//! `castor services find`: shows what happens to a URL or a SAML 2 service provider, and to a person there.
+//! `castor services find`: shows which definition applies to a URL or a SAML 2 SP, and what it
+//! means for a user.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -80,7 +81,7 @@ pub(super) fn run(args: &FindArgs) -> CommandResult {
     }
 }
 
-/// Finds the definition for a URL, and what it means for a person.
+/// Finds the definition for a URL, and evaluates it for `user`.
 pub(crate) fn find_by_url(
     config: &Config,
     url: &ServiceUrl,
@@ -97,7 +98,7 @@ pub(crate) fn find_by_url(
     Ok(dry_run::for_url(&snapshot, (address, &names), user, now))
 }
 
-/// The same for the entity id of a SAML 2 service provider.
+/// Finds the definition for a SAML 2 SP, and evaluates it for `user`.
 pub(crate) fn find_by_entity_id(
     config: &Config,
     entity_id: &str,
@@ -130,7 +131,7 @@ pub(crate) fn find_by_entity_id(
     Ok(result)
 }
 
-/// The definitions as the node has them; says which are refused.
+/// Loads the effective definitions, and prints the invalid ones.
 fn load_registry(config: &Config) -> Result<RegistrySnapshot, CommandError> {
     let loaded = effective::load_services(config, None)?;
     for problem in &loaded.problems {
@@ -155,7 +156,7 @@ fn user_from_file(config: &Config, name: &str) -> Result<DryRunUser, CommandErro
     })
 }
 
-/// Why the URL or the person is refused.
+/// Returns why the service or the user would be refused.
 pub(crate) fn refusal_reason(result: &DryRunResult) -> Option<String> {
     let service = match &result.definition {
         Ok(service) => service,
@@ -270,7 +271,7 @@ pub(crate) fn render_json(url: &str, result: &DryRunResult) -> Value {
     })
 }
 
-/// How people sign in there, in words; `None` unless its `delegatedAuthenticationPolicy` names providers or takes no password.
+/// Returns `None` unless `delegatedAuthenticationPolicy` names IdPs or excludes passwords.
 fn describe_login_methods(service: &RegisteredService) -> Option<String> {
     let mut idps = service.access.allowed_providers();
     idps.retain(|name| service.allows_login_method(Some(name)));
@@ -284,7 +285,6 @@ fn describe_login_methods(service: &RegisteredService) -> Option<String> {
     }
 }
 
-/// Which attributes an application may learn, in words.
 fn describe_released_attributes(service: &RegisteredService) -> String {
     match dry_run::describe_release(&service.release) {
         names if names.is_empty() => "no attribute".to_owned(),
@@ -296,7 +296,7 @@ fn describe_released_attributes(service: &RegisteredService) -> String {
 mod tests {
     use super::*;
 
-    /// The output for a URL and a person there, with these definitions.
+    /// Returns the text output and the refusal reason.
     fn run_find(definitions: &[&str], url: &str, user: Option<&str>) -> (String, Option<String>) {
         let dir = tempfile::tempdir().unwrap();
         let mut config = Config::defaults().unwrap();

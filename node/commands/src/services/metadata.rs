@@ -1,10 +1,10 @@
-//! Says which SAML applications cannot be served, because the metadata that their definition names is not there.
+//! Detects SAML service definitions whose metadata is missing or unusable.
 
 use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
 use castor_util::clock::Clock;
 
-/// What is wrong with the metadata of a definition. Nothing, if only a server could tell.
+/// Returns `None` if the metadata is usable, or could only be checked by contacting a server.
 pub(crate) fn find_problem(service: &RegisteredService) -> Option<String> {
     let saml = service
         .saml
@@ -12,7 +12,7 @@ pub(crate) fn find_problem(service: &RegisteredService) -> Option<String> {
         .filter(|_| service.access.is_enabled())?;
     let entity_id = &service.service_id;
     let reason = if entity_id.contains(['*', '+', '?', '[', '(', '|', '^', '$', '\\']) {
-        // For many applications: nobody knows which ones should be in a file, but the file has to be there.
+        // With a pattern, the expected entity ids are unknown. Only check that the files exist.
         saml.metadata.sources.iter().find_map(missing_file_error)
     } else {
         castor_metadata::check_metadata(service, entity_id, Clock::system().timestamp())

@@ -1,4 +1,4 @@
-//! `castor services`: the registered applications.
+//! `castor services`: manages the service registry.
 
 pub(super) mod effective;
 pub(super) mod find;
@@ -23,16 +23,13 @@ use castor_services::definition::{
 use castor_services::file::{self, DefinitionFile, DefinitionLoadError, FolderScan};
 use castor_util::formatting::pluralize;
 
-/// Longest pattern shown in a table, in characters.
 const MAX_PATTERN_CHARS: usize = 60;
 
-/// The note about a definition whose applications get logout requests only at public addresses.
 const PUBLIC_LOGOUT_NOTE: &str = "serviceId matches more than one host, so Castor sends logout requests \
     to public IP addresses only: for a service at a private address, write a definition with the \
     whole host, such as ^https://app\\.example\\.edu/.*, or set logoutUrl, or add its network to \
     outbound.private_networks";
 
-/// The note about a pattern that covers one URL only.
 const SINGLE_URL_WARNING: &str = "serviceId matches this one URL only, without a query or another page, \
     but most applications send the URL of the requested page: end it with .*, unless the \
     application always sends the same URL";
@@ -229,7 +226,7 @@ fn outline_cells(outline: &DefinitionOutline) -> [String; 4] {
     ]
 }
 
-/// Reads a folder, and also looks for likely mistakes that are not worth a log line at every
+/// Loads a directory, adding warnings about likely mistakes that are not worth logging at every
 /// reload.
 fn scan_folder(folder: &Path) -> FolderScan {
     let mut scan = file::scan_folder(folder);
@@ -299,7 +296,7 @@ fn protocol_label(file: &DefinitionFile) -> &'static str {
         .as_str()
 }
 
-/// The note about a definition that is correct but surprises operators who come from Apereo CAS.
+/// Returns a note if a valid definition behaves differently than in Apereo CAS.
 fn migration_note(file: &DefinitionFile) -> Option<&'static str> {
     let service = file.service.as_ref()?;
     service
@@ -307,7 +304,7 @@ fn migration_note(file: &DefinitionFile) -> Option<&'static str> {
         .then_some(PUBLIC_LOGOUT_NOTE)
 }
 
-/// The files in the order in which their definitions are tried, those that could not be read last.
+/// Unreadable files sort last.
 fn in_evaluation_order(scan: &FolderScan) -> Vec<&DefinitionFile> {
     let mut files: Vec<&DefinitionFile> = scan.files.iter().collect();
     files.sort_by_cached_key(|file| {
@@ -362,7 +359,7 @@ fn render_text(folder: &Path, scan: &FolderScan) -> String {
     out
 }
 
-/// The files that were not read, one per line.
+/// Lists the files that were not read, one per line.
 fn format_ignored(folder: &Path, scan: &FolderScan) -> String {
     let ignored = &scan.ignored;
     let line = |path: &PathBuf| {
@@ -504,7 +501,7 @@ mod tests {
         let statuses: Vec<_> = scan.files.iter().map(status_label).collect();
         assert_eq!(statuses, ["warnings", "refused", "skipped"]);
         let text = render_text(dir.path(), &scan);
-        // An entity id is the same on every page, so there is no warning of a pattern for one page.
+        // The single-URL warning does not apply to entity ids.
         assert!(!text.contains(SINGLE_URL_WARNING), "{text}");
         assert!(text.contains("/sp.xml: No such file"), "{text}");
         assert!(

@@ -1,4 +1,5 @@
-//! `castor services put|get|delete|history|restore|import|export`: the definitions that the cluster keeps itself.
+//! `castor services put|get|delete|history|restore|import|export`: manages the service definitions
+//! stored in the cluster.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -131,13 +132,14 @@ pub(super) fn put(args: &PutServiceArgs) -> CommandResult {
     let definitions = args.files.iter().map(|file| read_definition(file));
     let definitions: anyhow::Result<Vec<(i64, String)>> = definitions.collect();
     let client = AdminClient::new(&args.node)?;
-    // Whoever edits a definition may change its name or its address. Both at once are another application with the same id.
+    // An edit may change the name or the URL pattern. If both change, it is probably a different
+    // service with the same id.
     let (planned, warnings) = plan_changes(&client, definitions?, 2)?;
     preview::confirm(&warnings, args.yes)?;
     apply(&client, args.json, &planned)
 }
 
-/// Reads a definition as a node does.
+/// Reads a definition from a file, or from standard input for `-`.
 fn read_definition(path: &Path) -> anyhow::Result<(i64, String)> {
     if path == Path::new("-") {
         let bytes =
@@ -153,7 +155,7 @@ fn read_definition(path: &Path) -> anyhow::Result<(i64, String)> {
     to_storable(&file::parse_file(path.to_owned()))
 }
 
-/// The id of a definition and its text as JSON, if a node could take it.
+/// Returns the id and JSON text of a valid definition.
 fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
     let path = file.path.display();
     let errors = file.report.errors.iter();
@@ -167,7 +169,7 @@ fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
         .with_context(|| format!("{path}: this is not a service definition"))?;
     let text = std::fs::read_to_string(&file.path).unwrap_or_default();
     let is_json = serde_json::from_str::<Value>(&text).is_ok();
-    // What is not plain JSON is stored as JSON, with its secrets.
+    // Other formats are converted to JSON, including their secrets.
     let text = if is_json {
         text
     } else {
@@ -180,8 +182,9 @@ fn to_storable(file: &DefinitionFile) -> anyhow::Result<(i64, String)> {
     Ok((service.id, text))
 }
 
-/// What storing these definitions would do, and a line for each whose author may not know what is lost: a change of somebody else,
-/// or a definition that differs in at least so many of name and address.
+/// Plans storing the definitions. Also returns a warning for each one that would revert another
+/// operator's change, or that differs from the stored one in at least `min_differences` of name and
+/// URL pattern.
 fn plan_changes(
     client: &AdminClient,
     definitions: Vec<(i64, String)>,
@@ -214,7 +217,7 @@ fn plan_changes(
         match (versions.first(), base) {
             _ if item.is_unchanged() => {}
             (Some(latest), Some(base)) => warnings.extend(find_lost_update(&item, latest, base)),
-            // It was not printed here.
+            // The text does not come from `castor services get` on this cluster.
             _ => warnings.extend(preview::replacement_warnings(
                 std::slice::from_ref(&item),
                 min_differences,
@@ -225,7 +228,7 @@ fn plan_changes(
     Ok((planned, warnings))
 }
 
-/// What of the latest version a text would undo that was made from the version `base`.
+/// Describes the changes between `base` and `latest` that an edit based on `base` would revert.
 fn find_lost_update(
     change: &DocumentDiff,
     latest: &DocumentVersionInfo,
@@ -252,7 +255,7 @@ fn find_lost_update(
         let current = latest.get(*name);
         current != base.get(*name) && current != edited.get(*name)
     });
-    // Who has typed another value decides about it.
+    // A field that was also edited here is overwritten deliberately, and only gets a notice.
     let (reverted, overwritten): (Vec<&str>, Vec<&str>) = names
         .map(String::as_str)
         .partition(|name| edited.get(*name) == base.get(*name));
@@ -276,10 +279,9 @@ fn apply(client: &AdminClient, json: bool, planned: &[DocumentDiff]) -> CommandR
     documents::apply_changes(client, SERVICES, &to_api_changes(planned), json)
 }
 
-/// The changes as a node takes them.
 fn to_api_changes(planned: &[DocumentDiff]) -> Vec<DocumentChangeRequest> {
     let changes = planned.iter().map(|item| {
-        // What says the same stays as it was written.
+        // An equivalent definition keeps its stored formatting.
         let text = if item.is_unchanged() {
             &item.before
         } else {
@@ -351,7 +353,8 @@ pub(super) fn restore(args: &RestoreServiceArgs) -> CommandResult {
     )
 }
 
-/// Stores all definitions or none: without one of them, another that covers its addresses could let everybody in there.
+/// Stores all definitions or none. If one were skipped, a broader definition might match its URLs
+/// and admit all users.
 pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
     let scan = file::scan_folder(&args.folder);
     let problems = scan.problems.iter().map(ToString::to_string);
@@ -368,7 +371,7 @@ pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
     let client = AdminClient::new(&args.node)?;
     let planned = plan_changes(&client, definitions, 1);
     if !errors.is_empty() {
-        // What the node refuses is named with the rest. Without a node the files are enough.
+        // Include the node's errors too, if it is reachable.
         let refused = planned.and_then(|(planned, _)| {
             documents::preview_rejection(&client, SERVICES, &to_api_changes(&planned))
         });
@@ -392,7 +395,6 @@ pub(super) fn import(args: &ImportServicesArgs) -> CommandResult {
     apply(&client, args.json, &planned)
 }
 
-/// Says what an import would do.
 fn print_preview(planned: &[DocumentDiff], json: bool) -> CommandResult {
     if !json {
         return print(&preview::render_table(planned));
@@ -413,7 +415,7 @@ pub(super) fn export(args: &ExportServicesArgs) -> CommandResult {
         let (Some(text), Some(outline)) = (item.content.as_deref(), parse_outline(item)) else {
             continue;
         };
-        // As Apereo CAS names them. The name of a definition is no path.
+        // Follow the file naming of Apereo CAS, replacing characters that could form a path.
         let name: String = outline.name.unwrap_or_default();
         let name = name.replace(|c: char| !c.is_alphanumeric(), "_");
         let name = format!(

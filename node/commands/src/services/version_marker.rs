@@ -1,17 +1,17 @@
-//! The mark in a definition that `castor services get` prints: which version its reader has seen. So the second of two people
-//! who edit the same definition is told what the first has changed.
+//! The `storedVersion` field that `castor services get` adds to a definition. It records the
+//! version being edited, so that `put` can warn about concurrent changes.
 
 use castor_services::definition::to_json_with_secrets;
 use castor_services::json as source;
 
-/// A member of the definition. Nodes ignore it.
+/// Nodes ignore this field.
 const MARKER_FIELD: &str = "storedVersion";
 
 fn marker_line(version: &str) -> String {
     format!("\n  \"{MARKER_FIELD}\": \"{version}\",")
 }
 
-/// A definition with its mark; one that begins with a comment stays without.
+/// A definition that starts with a comment gets no marker.
 pub(super) fn add_marker(text: &str, version: &str) -> String {
     let (text, _) = strip_marker(text);
     match text.trim_start().strip_prefix('{') {
@@ -20,7 +20,7 @@ pub(super) fn add_marker(text: &str, version: &str) -> String {
     }
 }
 
-/// A definition without its mark, and the version that this names.
+/// Returns the definition without its marker, and the version in the marker.
 pub(super) fn strip_marker(text: &str) -> (String, Option<String>) {
     let document = source::parse(text).map(|node| to_json_with_secrets(&node));
     let mut document = document.unwrap_or_default();
@@ -32,7 +32,7 @@ pub(super) fn strip_marker(text: &str) -> (String, Option<String>) {
     };
     let version = marker.as_str().unwrap_or_default();
     let stripped = text.replacen(&marker_line(version), "", 1);
-    // An editor may have written it in another form.
+    // An editor may have reformatted the marker.
     let stripped = match stripped.contains(MARKER_FIELD) {
         true => format!("{document:#}"),
         false => stripped,

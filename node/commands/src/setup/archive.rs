@@ -1,16 +1,15 @@
-//! Tar archives of files in memory, so that no secret lies unpacked on the disk of whoever makes them.
+//! Builds tar archives in memory, so that no unpacked secrets are written to the operator's disk.
 //!
-//! Promises: any `tar` unpacks them, with modes fit for what is inside: files are private, those of [`TarBuilder::add_executable`] can be
-//! run. Does not: compress, or know links.
+//! The output is uncompressed ustar without links. All entries are accessible only to their owner.
 
 use anyhow::bail;
 
 const BLOCK_BYTES: usize = 512;
-/// Longest path in the header of a file.
+/// The size of the header's name field.
 const MAX_NAME_BYTES: usize = 100;
 const MAX_PREFIX_BYTES: usize = 155;
 
-/// An archive with everything in one folder.
+/// Builds an archive with a single top-level directory.
 pub(super) struct TarBuilder {
     folder: String,
     mtime: u64,
@@ -18,10 +17,11 @@ pub(super) struct TarBuilder {
 }
 
 impl TarBuilder {
-    /// An archive whose files are in `folder`.
+    /// Starts an archive with the directory `folder`.
     ///
     /// # Errors
-    /// When the name is too long.
+    ///
+    /// Fails if the name is too long.
     pub(super) fn new(folder: &str, now_ms: u64) -> anyhow::Result<Self> {
         let mut archive = Self {
             folder: folder.to_owned(),
@@ -32,25 +32,26 @@ impl TarBuilder {
         Ok(archive)
     }
 
-    /// Adds a file that only its owner can read.
+    /// Adds a file with mode 0600.
     ///
     /// # Errors
-    /// When its path is too long.
+    ///
+    /// Fails if the path is too long.
     pub(super) fn add_file(&mut self, path: &str, content: &[u8]) -> anyhow::Result<()> {
         self.add_entry(path, content, 0o600, b'0')
     }
 
-    /// Adds a file to be run.
+    /// Adds a file with mode 0700.
     ///
     /// # Errors
-    /// When its path is too long.
+    ///
+    /// Fails if the path is too long.
     pub(super) fn add_executable(&mut self, path: &str, content: &[u8]) -> anyhow::Result<()> {
         self.add_entry(path, content, 0o700, b'0')
     }
 
-    /// The whole archive.
     pub(super) fn finish(mut self) -> Vec<u8> {
-        // Two empty blocks end it.
+        // Two zero blocks mark the end of the archive.
         self.bytes.resize(self.bytes.len() + 2 * BLOCK_BYTES, 0);
         self.bytes
     }
@@ -77,7 +78,7 @@ impl TarBuilder {
         put(116, b"0000000");
         put(124, format!("{:011o}", content.len()).as_bytes());
         put(136, format!("{:011o}", self.mtime).as_bytes());
-        // The sum is taken with blanks in its own place.
+        // The checksum is computed with its own field filled with spaces.
         put(148, b"        ");
         put(156, &[type_flag]);
         put(257, b"ustar\x0000");
@@ -92,7 +93,7 @@ impl TarBuilder {
     }
 }
 
-/// A path in the two fields that a header has for it.
+/// Splits a path into the header's prefix and name fields.
 fn split_path(path: &str) -> Option<(&str, &str)> {
     if path.len() <= MAX_NAME_BYTES {
         return Some(("", path));

@@ -1,8 +1,9 @@
-//! What all nodes have alike beyond the plan: settings, users, definitions, keys, and other files in their folder.
+//! The configuration that all nodes share in addition to the plan: settings, users, service
+//! definitions, keys and other files.
 //!
-//! A running node gives it out ([`export`]), and the folder of a setup takes it over ([`apply_export`]). Each archive then has it, so
-//! that a node that is added or replaced is like the others. Does not: carry what belongs to one node, such as its
-//! addresses and certificates.
+//! [`export`] collects it on a running node, and [`apply_export`] copies it into a setup directory.
+//! From there it goes into every archive, so that a new or replaced node matches the others.
+//! Per-node data, such as addresses and certificates, is excluded.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,17 +21,17 @@ use castor_proto::voters::VoterSet;
 use castor_services::file::list_definitions;
 use castor_util::files::{self, PRIVATE};
 
-/// The settings that all nodes get beyond the plan, in the folder of a setup.
+/// The file in the setup directory with additional settings for all nodes.
 pub(super) const COMMON_SETTINGS_FILE: &str = "common.toml";
-/// The files that these settings name, as they lie in `/etc/castor`.
+/// The directory with the files that those settings refer to, laid out like `/etc/castor`.
 pub(super) const FILES_DIR: &str = "files";
-/// What [`COMMON_SETTINGS_FILE`] says as long as nobody has written into it.
+/// The initial content of the common settings file.
 pub(super) const SETTINGS_HEADER: &str = "# Settings that all nodes get beyond the plan, such as [[authn.ldap]].\n\
     # Files that they name lie in files/: files/ldap-password becomes /etc/castor/ldap-password.\n";
 const FORMAT: &str = "castor-setup-v1";
-/// Most bytes of all files together.
+/// The limit on the total size of the exported files.
 pub(super) const MAX_EXPORT_BYTES: u64 = 128 << 20;
-/// Each node has its own, or the setup knows them.
+/// Settings that setup generates for each node.
 const GENERATED_SETTINGS: [&str; 15] = [
     "node.name",
     "node.zone",
@@ -48,7 +49,8 @@ const GENERATED_SETTINGS: [&str; 15] = [
     "cluster.ca_file",
     "cluster.keyring_file",
 ];
-/// Files that `install` and `castor join` put into the folder of a node, and that no other node may have.
+/// Files that `install` and `castor join` create for each node. They must not be copied to another
+/// node.
 const INSTALLED_FILES: [&str; 9] = [
     "castor.toml",
     "pki/ca.pem",
@@ -60,49 +62,50 @@ const INSTALLED_FILES: [&str; 9] = [
     "pki/join-ca.pem",
     "pki/join-keyring",
 ];
-/// The plan decides about these.
+/// Settings that come from the plan.
 const PLAN_SETTINGS: [&str; 4] = [
     "http.public_url",
     "http.prefix",
     "http.trusted_proxies",
     "ops.allow",
 ];
-/// Folders of the system and of the service, which every host has.
+/// Directories that exist on every host, so that paths in them need no warning.
 const SYSTEM_DIRECTORIES: [&str; 4] = ["/var/log/", "/var/lib/castor", "/run/", "/etc/ssl/"];
 
-/// What a node gives out. It holds the keys of the cluster.
+/// The output of `castor setup export`. It contains the cluster keys.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NodeExport {
     format: String,
     cluster: String,
     pub(super) node: String,
-    /// The cluster's authority, by which the right folder is known.
+    /// The cluster CA, which identifies the matching setup directory.
     #[serde(rename = "authority")]
     ca_pem: String,
     /// The node's configuration.
     settings: String,
-    /// The present key ring.
+    /// The current key ring.
     ring: String,
-    /// The users file, in base64 as all files.
+    /// The users file. It is base64-encoded, like the files below.
     users: String,
     services: BTreeMap<String, String>,
     files: BTreeMap<String, String>,
-    /// Paths in the settings that lead out of the folder.
+    /// Paths in the settings that are outside the configuration directory.
     #[serde(rename = "elsewhere")]
     external_paths: Vec<String>,
 }
 
-/// Without secrets.
+/// Omits the secrets.
 impl std::fmt::Debug for NodeExport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "NodeExport of {} in {}", self.node, self.cluster)
     }
 }
 
-/// Collects what the node with the configuration `file` has in common with the others; `ring` is the present key ring.
+/// Exports the shared configuration of the node whose configuration file is `file`.
 ///
 /// # Errors
-/// When a file cannot be read; when the files are too large together.
+///
+/// Fails if a file is unreadable, or if the files are too large in total.
 pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<NodeExport> {
     let sources = ConfigSources {
         file: Some(file.to_owned()),
@@ -144,7 +147,8 @@ pub(super) fn export(file: &Path, ring: String) -> anyhow::Result<NodeExport> {
     })
 }
 
-/// All other files in the folder of a node: neither its own, nor those that have a place in the folder of a setup.
+/// Lists the files in the configuration directory that are neither per-node nor exported
+/// separately.
 fn list_extra_files(
     folder: &Path,
     file: &Path,
@@ -170,7 +174,7 @@ fn list_extra_files(
         for entry in entries.with_context(|| format!("cannot read {}", folder.display()))? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            // What `install` and editors leave behind.
+            // Temporary and backup files of `install` and of editors.
             let is_leftover = name.starts_with('.')
                 || name.ends_with('~')
                 || [".new", ".old", ".tmp"]
@@ -212,7 +216,7 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
         .with_context(|| format!("cannot read {}", path.display()))
 }
 
-/// The existing files and folders that settings name outside `folder`.
+/// Returns the existing paths outside `folder` that the settings refer to.
 fn find_external_paths(settings: &str, folder: &Path) -> Vec<String> {
     let mut external = Vec::new();
     if let Ok(document) = settings.parse::<DocumentMut>() {
@@ -254,11 +258,13 @@ fn collect_value_paths(value: &Value, out: &mut Vec<String>) {
     }
 }
 
-/// Puts what a node gave out into the folder `dir` of its cluster's setup. `planned` is the node's configuration by the plan.
-/// What was there before and differs stays beside it, with `.old`. Returns what should be known.
+/// Copies an export into the setup directory `dir`, and returns notes for the operator. `planned`
+/// is the exporting node's configuration according to the plan. Replaced files are kept with the
+/// suffix `.old`.
 ///
 /// # Errors
-/// When it comes from another cluster, or cannot be read or written.
+///
+/// Fails if the export is from another cluster, or on an I/O error.
 pub(super) fn apply_export(
     export: &NodeExport,
     dir: &Path,
@@ -277,7 +283,7 @@ pub(super) fn apply_export(
     }
     let ca_path = dir.join("authority/ca.pem");
     let ca_pem = read_text(&ca_path).context("restore this cluster's authority/ folder first")?;
-    // The last line of a certificate tells it from others.
+    // The last base64 line is enough to identify a certificate.
     let last = ca_pem.lines().rfind(|line| !line.starts_with('-'));
     if !last.is_some_and(|last| export.ca_pem.contains(last)) {
         bail!(
@@ -319,7 +325,7 @@ pub(super) fn apply_export(
 }
 
 impl NodeExport {
-    /// The exporting node's `factors.voters`.
+    /// Returns the exporting node's `factors.voters`.
     pub(super) fn voters(&self) -> Option<VoterSet> {
         let settings: toml::Table = self.settings.parse().ok()?;
         settings
@@ -332,7 +338,7 @@ impl NodeExport {
     }
 }
 
-/// Makes the files in `folder` exactly these.
+/// Replaces the files in `folder` with exactly `contents`.
 fn sync_directory(
     folder: &Path,
     contents: &BTreeMap<String, String>,
@@ -376,10 +382,7 @@ fn sync_directory(
         .then(|| format!("copied {name}/ from {node}; the previous files are in {name}.old/")))
 }
 
-/// The files below `folder`, by their paths in it.
-///
-/// # Errors
-/// When one cannot be read.
+/// Reads all files under `folder`, keyed by relative path. A missing directory is treated as empty.
 pub(super) fn read_tree(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut tree = BTreeMap::new();
     let mut folders = vec![folder.to_owned()];
@@ -408,8 +411,8 @@ fn decode_base64(name: &str, content: &str) -> anyhow::Result<Vec<u8>> {
         .with_context(|| format!("{name}: not the output of `castor setup export`"))
 }
 
-/// The settings of a node without those that the setup writes for each node, and the keys about which the plan, with
-/// `planned` for this node, says something else.
+/// Removes the settings that setup generates from a node's configuration. Also returns the plan
+/// settings that differ from `planned`.
 fn extract_common_settings(
     settings: &str,
     planned: &str,
@@ -421,7 +424,7 @@ fn extract_common_settings(
         for part in key.split('.') {
             item = item.and_then(|item| item.get(part));
         }
-        // Without comments and blanks.
+        // Strip comments and whitespace.
         item.and_then(Item::as_value)
             .map(|value| value.clone().decorated("", "").to_string())
     };
@@ -451,10 +454,12 @@ fn remove_key(table: &mut Table, key: &str) {
     }
 }
 
-/// The configuration of a node with the settings that all have; these count more.
+/// Merges the common settings into a node's generated configuration. The common ones take
+/// precedence.
 ///
 /// # Errors
-/// When `common` is no TOML.
+///
+/// Fails if `common` is not valid TOML.
 pub(super) fn merge(generated: &str, common: &str) -> anyhow::Result<String> {
     let mut merged: DocumentMut = generated.parse()?;
     let mut common: DocumentMut = common
@@ -478,7 +483,8 @@ fn merge_tables(to: &mut Table, from: &Table) {
     }
 }
 
-/// Lets tables stand behind all those of another document, in their order.
+/// Shifts the positions of all tables, so that after a merge they follow those of the other
+/// document.
 fn move_to_end(table: &mut Table) {
     const POSITION_OFFSET: isize = 10_000;
     table.set_position(table.position().map(|position| position + POSITION_OFFSET));

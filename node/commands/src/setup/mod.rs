@@ -1,11 +1,11 @@
-//! `castor setup plan|write|export`: from one file that an operator fills in to archives that make bare hosts a cluster.
+//! `castor setup plan|write|export`: turns a plan file into one installation archive per host.
 //!
-//! The parts: [`plan`] (what was asked), [`mod@write`] (the folder and its archives), [`archive`], [`secrets`] (keys and
-//! certificates), [`templates`] (the starting configurations, which `castor demo` uses, too), [`common`] (what a running cluster
-//! has beyond the plan).
+//! [`plan`] parses the plan, and [`mod@write`] builds the setup directory with the help of
+//! [`archive`], [`secrets`] and [`templates`]. [`common`] carries over the configuration of a
+//! running cluster.
 //!
-//! Promises: nothing is written for a plan with mistakes; a second run keeps all keys and makes what is missing.
-//! Does not: reach any host.
+//! Nothing is written if the plan is invalid. A second run keeps all keys and creates only what is
+//! missing. No host is contacted.
 
 mod archive;
 mod common;
@@ -121,10 +121,10 @@ pub(super) fn run(args: &SetupArgs) -> CommandResult {
     }
 }
 
-/// Reads what a node gave out; `-` is standard input.
+/// Reads the output of `castor setup export` from a file, or from standard input for `-`.
 fn read_export(path: &Path) -> anyhow::Result<NodeExport> {
     let file_name = path.display();
-    // The files in it are in base64.
+    // Allow for the base64 encoding of the files.
     let max_bytes = 2 * common::MAX_EXPORT_BYTES;
     let bytes = match path == Path::new("-") {
         true => files::read_stream(std::io::stdin(), max_bytes),
@@ -179,7 +179,7 @@ fn run_write(args: &SetupWriteArgs, clock: &Clock, rng: &Rng) -> CommandResult {
     print(&render_summary(&summary))
 }
 
-/// What was made, and what comes next.
+/// Lists the created files and the next steps.
 fn render_summary(summary: &SetupSummary) -> String {
     let mut out = String::new();
     for path in &summary.created {
@@ -197,7 +197,7 @@ fn render_summary(summary: &SetupSummary) -> String {
             "  ssh root@{address} 'tar -xf - && {name}/install' < {archive}\n"
         ));
     }
-    // Only of a user made in this run is it known that it exists.
+    // The user is only known to exist if this run created it.
     let Some(user) = &summary.user else {
         return out;
     };
@@ -215,18 +215,16 @@ fn render_summary(summary: &SetupSummary) -> String {
     out
 }
 
-/// Notes in the folder of a setup that its cluster comes from a backup.
-///
-/// # Errors
-/// When it cannot be written.
+/// Records in a setup directory that its cluster was restored from a backup.
 pub(super) fn mark_restored(dir: &Path) -> anyhow::Result<()> {
     files::write(&dir.join(write::SERVICE_MARKER_FILE), b"", files::PUBLIC)
 }
 
-/// Makes `dir` (0700) and the folders above it; its absolute path.
+/// Creates `dir` and its parents with mode 0700, and returns its absolute path.
 ///
 /// # Errors
-/// When it cannot be made.
+///
+/// Fails if the directory cannot be created.
 pub fn create_private_dir(dir: &Path) -> anyhow::Result<PathBuf> {
     use std::os::unix::fs::DirBuilderExt as _;
     std::fs::DirBuilder::new()
@@ -237,7 +235,7 @@ pub fn create_private_dir(dir: &Path) -> anyhow::Result<PathBuf> {
         .with_context(|| format!("cannot create {}", dir.display()))
 }
 
-/// 16 characters that are hard to mix up, about 80 bits.
+/// Generates a password of 16 unambiguous characters, which is 80 bits.
 pub fn random_password(rng: &Rng) -> String {
     const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let chars = rng

@@ -1,6 +1,5 @@
-//! The plan that an operator fills in, read and checked.
-//!
-//! Promises: all mistakes are found in one go, each one line with file, key and remedy. Does not: write anything.
+//! Parses and validates the plan file. All errors are reported at once, each on one line with the
+//! file, the setting and the remedy.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,10 +18,10 @@ use castor_url::Url;
 
 /// The text that `castor setup plan` prints.
 pub(super) const PLAN_TEMPLATE: &str = include_str!("plan.toml");
-/// Names of other things in the folder of the setup.
+/// These would collide with other entries in the setup directory.
 const RESERVED_NODE_NAMES: [&str; 4] = ["authority", "keyring", "proxy", "services"];
 
-/// A plan without mistakes.
+/// A validated plan.
 #[derive(Debug)]
 pub(super) struct SetupPlan {
     pub(super) name: String,
@@ -31,11 +30,11 @@ pub(super) struct SetupPlan {
     pub(super) user: String,
     pub(super) monitoring: Vec<String>,
     pub(super) accept_mfa_without_quorum: bool,
-    /// `None` to have them chosen.
+    /// `None` lets setup choose them.
     pub(super) voters: Option<VoterSet>,
-    /// Hosts of proxies that share `public_url`.
+    /// The addresses of the reverse proxies that serve `public_url`.
     pub(super) proxies: Vec<IpAddr>,
-    /// The certificate that people see; `None` to have one made.
+    /// The certificate of the public URL. `None` lets setup generate one.
     pub(super) public_certificate: Option<CertificateFiles>,
     pub(super) nodes: BTreeMap<NodeName, IpAddr>,
     /// The zones of those nodes that have one.
@@ -43,10 +42,11 @@ pub(super) struct SetupPlan {
 }
 
 impl SetupPlan {
-    /// Reads `file`; paths in it begin where it is.
+    /// Reads a plan. Relative paths in it are resolved against its directory.
     ///
     /// # Errors
-    /// Every mistake, one line each.
+    ///
+    /// Returns all errors, one per line.
     pub(super) fn read(file: &Path, now_ms: u64) -> Result<Self, String> {
         let file_name = file.display();
         let text = castor_config::source::read_bounded(file).map_err(|error| {
@@ -76,12 +76,12 @@ impl SetupPlan {
         }
     }
 
-    /// The host in the address that people see.
+    /// Returns the host of the public URL.
     pub(super) fn host(&self) -> &str {
         self.host_and_port().0
     }
 
-    /// The port in the address that people see.
+    /// Returns the port of the public URL.
     pub(super) fn port(&self) -> u16 {
         self.host_and_port().1
     }
@@ -91,7 +91,7 @@ impl SetupPlan {
     }
 }
 
-/// Host and port of a URL with the scheme https.
+/// The port defaults to 443.
 fn split_host_port(url: &str) -> (&str, u16) {
     let Some(url) = Url::parse(url) else {
         return (url, 443);
@@ -102,7 +102,7 @@ fn split_host_port(url: &str) -> (&str, u16) {
     )
 }
 
-/// Takes keys out of the table; what is left nobody knows.
+/// Removes each key from the table as it is parsed, so that the remaining keys are unknown.
 struct PlanParser {
     table: Table,
     problems: Vec<String>,
@@ -184,7 +184,6 @@ impl PlanParser {
         voters
     }
 
-    /// The value of a key that must be there.
     fn take_required<T>(
         &mut self,
         key: &str,
@@ -203,7 +202,7 @@ impl PlanParser {
         parsed
     }
 
-    /// The value of a key that is false if it is missing.
+    /// A missing key is false.
     fn take_bool(&mut self, key: &str) -> bool {
         let raw = self.table.remove(key).unwrap_or(Value::Boolean(false));
         if !raw.is_bool() {
@@ -212,7 +211,7 @@ impl PlanParser {
         raw.as_bool() == Some(true)
     }
 
-    /// One address, or a list of them.
+    /// Accepts one address or a list.
     fn take_addresses(&mut self) -> Option<Vec<IpAddr>> {
         let listed = self.table.get("address").and_then(Value::as_array);
         let read = |value: &Value| value.as_str().and_then(parse_address);
@@ -245,7 +244,7 @@ impl PlanParser {
             .collect()
     }
 
-    /// The certificate of the proxy, when one is named.
+    /// Validates the proxy's certificate and key, if they are configured.
     fn take_certificate(
         &mut self,
         folder: &Path,
@@ -293,7 +292,7 @@ impl PlanParser {
         Some(CertificateFiles { certificate, key })
     }
 
-    /// The address of each node, and the zones of those that name one.
+    /// Returns the address of each node, and the zone of those that have one.
     fn take_nodes(&mut self) -> (BTreeMap<NodeName, IpAddr>, BTreeMap<NodeName, ZoneName>) {
         let (mut nodes, mut zones) = (BTreeMap::new(), BTreeMap::new());
         let Some(Value::Table(raw)) = self.table.remove("nodes") else {
@@ -354,7 +353,7 @@ const EXPECTED_ADDRESS: &str = "an IP address that the other hosts can reach, su
 const EXPECTED_NODE: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\", or one with a zone: { \
      address = \"10.0.0.1\", zone = \"north\" }";
 
-/// A node's address, alone or in a table with its zone.
+/// Parses an address, or a table with an address and a zone.
 fn parse_node(value: &Value) -> Option<(IpAddr, Option<ZoneName>)> {
     let Value::Table(table) = value else {
         return Some((parse_address(value.as_str()?)?, None));
@@ -370,7 +369,7 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     reachable.then_some(address)
 }
 
-/// The address of an application, without what follows a question mark.
+/// Accepts an HTTP(S) URL without user info, query or fragment.
 fn parse_service_url(text: &str) -> Option<String> {
     let uri: http::Uri = text.parse().ok()?;
     let is_http = matches!(uri.scheme_str(), Some("https" | "http")) && uri.host().is_some();

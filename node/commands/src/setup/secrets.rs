@@ -1,8 +1,7 @@
-//! Keys and certificates that are made once and kept: a cluster's authority and key ring, certificates of nodes and of web
-//! servers.
+//! Creates the cluster CA, the key ring, and node and web server certificates, unless they exist.
 //!
-//! Promises: keys are kept, and so are certificates of other authorities. A certificate is issued anew, for its key, when it ends
-//! soon or lacks a name. Does not: replace an authority or a key ring.
+//! Keys, CAs, key rings and certificates from other CAs are never replaced. A certificate is
+//! reissued for the same key if it expires soon or lacks a name.
 
 use std::path::{Path, PathBuf};
 
@@ -17,15 +16,15 @@ use castor_config::pem;
 use castor_util::clock::Rng;
 use castor_util::files::{self, PRIVATE, PUBLIC};
 
-/// Days that an authority is valid.
+/// The validity of a CA certificate.
 pub const CA_VALIDITY_DAYS: u64 = 3_650;
-/// Days that a node's certificate is valid, between nodes and towards the proxy.
+/// Applies to a node's cluster certificate and to its HTTPS certificate for the proxy.
 pub(crate) const NODE_VALIDITY_DAYS: u64 = 825;
 /// Browsers refuse certificates of more than 398 days.
 pub const PUBLIC_VALIDITY_DAYS: u64 = 397;
 const DAY_SECONDS: u64 = 86_400;
 
-/// A certificate and its key, as files.
+/// The paths of a certificate and its key.
 #[derive(Debug, Clone)]
 pub struct CertificateFiles {
     pub certificate: PathBuf,
@@ -33,7 +32,7 @@ pub struct CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// `NAME.pem` and `NAME.key` in `folder`.
+    /// Returns the paths `NAME.pem` and `NAME.key` in `folder`.
     pub fn new(folder: &Path, name: &str) -> Self {
         Self {
             certificate: folder.join(format!("{name}.pem")),
@@ -41,7 +40,7 @@ impl CertificateFiles {
         }
     }
 
-    /// A key that exists is left alone: somebody may have had it signed by another authority.
+    /// Never overwrites a key, which the operator may have had certified by another CA.
     fn write(&self, pem: &CertifiedKeyPem) -> anyhow::Result<()> {
         if !self.key.exists() {
             files::write(&self.key, pem.key.as_bytes(), PRIVATE)?;
@@ -49,28 +48,26 @@ impl CertificateFiles {
         files::write(&self.certificate, pem.certificate.as_bytes(), PUBLIC)
     }
 
-    /// The key, if there is one.
     fn read_existing_key(&self) -> anyhow::Result<Option<Zeroizing<String>>> {
         self.key.exists().then(|| read_pem(&self.key)).transpose()
     }
 
-    /// What to do about a key for which no certificate can be issued.
     fn unusable_key_hint(&self) -> String {
         format!("{}: remove it to generate a new one", self.key.display())
     }
 }
 
-/// When certificates are issued anew.
+/// Decides when a certificate is reissued.
 #[derive(Debug, Clone, Copy)]
 pub struct RenewalPolicy {
-    /// The present, in milliseconds since the Unix epoch.
+    /// The current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// Days that must be left.
+    /// A certificate with less remaining validity is reissued.
     pub min_days_left: u64,
 }
 
 impl RenewalPolicy {
-    /// Whether the certificate lasts long enough and its key is there.
+    /// Returns whether the key exists and the certificate is valid for long enough.
     fn can_keep(self, paths: &CertificateFiles) -> bool {
         let expires = || {
             let der = read_leaf(&paths.certificate)?;
@@ -82,10 +79,11 @@ impl RenewalPolicy {
     }
 }
 
-/// The authority in these files, or the one that `make` makes and that is written there.
+/// Loads the CA from `paths`, or creates it with `create` and writes it there.
 ///
 /// # Errors
-/// When a file cannot be read, used or written; when only one of the two is there.
+///
+/// Fails if only one of the two files exists, or if a file cannot be read, parsed or written.
 pub fn load_or_create_ca(
     paths: &CertificateFiles,
     name: &str,
@@ -128,10 +126,7 @@ fn read_leaf(path: &Path) -> Option<CertificateDer<'static>> {
     pem::read_certificates(path).ok()?.into_iter().next()
 }
 
-/// A key ring with one key, as a file has it.
-///
-/// # Errors
-/// When the library refuses.
+/// Returns a new key ring with one key, in file format.
 pub(crate) fn generate_keyring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<String>> {
     let secret = Zeroizing::new(rng.bytes::<32>());
     let id = KeyId(u32::from_le_bytes(rng.bytes()));
@@ -140,10 +135,11 @@ pub(crate) fn generate_keyring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizi
     Ok(ring.format())
 }
 
-/// Makes the key ring `path`; whether it was missing.
+/// Creates the key ring if it is missing, and returns whether it did.
 ///
 /// # Errors
-/// When it cannot be written.
+///
+/// Fails if the file cannot be written.
 pub fn ensure_keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<bool> {
     if path.exists() {
         return Ok(false);
@@ -152,10 +148,11 @@ pub fn ensure_keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<boo
     Ok(true)
 }
 
-/// Issues the certificate by which `name` is a node of the cluster; whether that was needed.
+/// Issues a node's cluster certificate if necessary, and returns whether it did.
 ///
 /// # Errors
-/// When it cannot be made or written.
+///
+/// Fails if the certificate cannot be issued or written.
 pub fn ensure_node_certificate(
     ca: &CertificateAuthority,
     paths: &CertificateFiles,
@@ -175,10 +172,11 @@ pub fn ensure_node_certificate(
     Ok(true)
 }
 
-/// Issues the certificate of a web server with these names and addresses; whether that was needed.
+/// Issues a web server certificate for `hosts` if necessary, and returns whether it did.
 ///
 /// # Errors
-/// When it cannot be made or written; when one of another authority should be replaced.
+///
+/// Fails if the certificate cannot be issued or written, or would replace one from another CA.
 pub fn ensure_web_certificate(
     ca: &CertificateAuthority,
     paths: &CertificateFiles,
@@ -211,7 +209,6 @@ pub fn ensure_web_certificate(
     Ok(true)
 }
 
-/// Whether there is a certificate that names another authority than this one.
 fn is_from_other_ca(certificate: &Path, ca: &CertificateAuthority) -> bool {
     let names = |der: CertificateDer<'_>| {
         let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
@@ -227,7 +224,6 @@ fn is_from_other_ca(certificate: &Path, ca: &CertificateAuthority) -> bool {
     }
 }
 
-/// Whether the certificate is one for `host`.
 pub(super) fn is_valid_for_host(certificate: &Path, host: &str) -> bool {
     let Some(der) = read_leaf(certificate) else {
         return false;

@@ -1,6 +1,5 @@
-//! The starting configurations of nodes and nginx: one text for each, which `castor demo` and `castor setup` fill in.
-//!
-//! Promises: a place that gets no value is an error. Does not: write files.
+//! The templates for the initial node and nginx configurations, shared by `castor demo` and `castor
+//! setup`.
 
 use anyhow::Context as _;
 use minijinja::value::Serde;
@@ -12,15 +11,15 @@ pub const REQUEST_ID_HEADER: &str = "Castor-Request-Id";
 const NODE_TEMPLATE: &str = include_str!("castor.toml");
 const NGINX_TEMPLATE: &str = include_str!("../../../demo/nginx.conf");
 
-/// What a node's configuration depends on; a key whose text is empty is left out.
+/// The values for a node's configuration. A setting with an empty value is omitted.
 #[derive(Debug, Default, Serialize)]
 pub struct NodeTemplateParams {
-    /// Who wrote it, for its first line.
+    /// The comment on the first line, which names the generating command.
     #[serde(rename = "made_by")]
     pub header_comment: String,
     /// Name of the node.
     pub node: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: String,
     pub http: String,
     pub primary: String,
@@ -36,26 +35,27 @@ pub struct NodeTemplateParams {
     pub cluster: String,
     pub cluster_listen: String,
     pub seeds: Vec<String>,
-    /// The nodes that decide whether a one-time code was used before.
+    /// The MFA voters.
     pub voters: Vec<String>,
     pub accept_without_quorum: bool,
     pub audit: String,
-    /// Further sections.
+    /// TOML to append.
     #[serde(rename = "more")]
     pub extra_sections: String,
 }
 
-/// How many of these nodes are voters. Two could not do without each other.
+/// Returns the number of voters for a cluster of this size. Two voters could not tolerate the loss
+/// of either.
 pub fn default_voter_count(nodes: usize) -> usize {
     if nodes < 3 { 1 } else { 3 }
 }
 
-/// What nginx's configuration depends on; what is empty is left out.
+/// The values for the nginx configuration. Directives with an empty value are omitted.
 #[derive(Debug, Default, Serialize)]
 pub struct NginxTemplateParams {
     pub pid: String,
     pub logs: String,
-    /// Folder for bodies and answers; empty for the system's places.
+    /// The directory for temporary request and response bodies; empty for the system default.
     pub temp: String,
     /// `http.listen` of each node.
     pub nodes: Vec<String>,
@@ -63,42 +63,41 @@ pub struct NginxTemplateParams {
     pub primary: Vec<String>,
     pub listen: Vec<String>,
     pub host: String,
-    /// Path below which Castor answers; empty for the root.
+    /// Castor's path prefix; empty for the root.
     pub prefix: String,
     pub certificate: String,
     pub key: String,
-    /// Authority of the nodes' certificates; empty where they speak plain HTTP.
+    /// The CA of the nodes' HTTPS certificates; empty if they serve plain HTTP.
     pub ca: String,
     pub upstream_header: String,
 }
 
 impl NodeTemplateParams {
-    /// The node's configuration.
+    /// Renders castor.toml.
     ///
     /// # Errors
-    /// When the text does not fit, which a test would have found.
+    ///
+    /// Fails if the template is broken, which the tests rule out.
     pub fn render(&self) -> anyhow::Result<String> {
         render_template(NODE_TEMPLATE, self).context("cannot generate castor.toml")
     }
 }
 
 impl NginxTemplateParams {
-    /// nginx's configuration.
+    /// Renders nginx.conf.
     ///
     /// # Errors
-    /// When the text does not fit, which a test would have found.
+    ///
+    /// Fails if the template is broken, which the tests rule out.
     pub fn render(&self) -> anyhow::Result<String> {
         render_template(NGINX_TEMPLATE, self).context("cannot generate nginx.conf")
     }
 }
 
-/// Fills in a text.
-///
-/// # Errors
-/// A place that gets no value.
+/// Renders a template. An undefined variable is an error.
 pub(super) fn render_template(template: &str, values: &impl Serialize) -> anyhow::Result<String> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    // The library takes away the last line's end.
+    // The template engine strips one trailing newline.
     Ok(environment.render_str(&format!("{template}\n"), Serde(values))?)
 }

@@ -14,7 +14,8 @@ fn voters_path(ca_dir: &Path) -> PathBuf {
     ca_dir.join("voters")
 }
 
-/// The voters of the last run; none for a new cluster. Releases before 0.3 kept no file, and chose the first names.
+/// Returns the voters of the last run, which are none for a new cluster. Releases before 0.3 kept
+/// no file, and chose the first nodes by name.
 pub(super) fn read_previous(ca_dir: &Path, plan: &SetupPlan) -> anyhow::Result<VoterSet> {
     let path = voters_path(ca_dir);
     if path.exists() {
@@ -31,7 +32,7 @@ pub(super) fn read_previous(ca_dir: &Path, plan: &SetupPlan) -> anyhow::Result<V
         .filter(|entry| entry.path().join("node.pem").exists())
         .filter_map(|entry| NodeName::parse(entry.file_name().to_str()?).ok())
         .collect();
-    // The folders of removed nodes stay.
+    // Directories of removed nodes are left behind, so prefer nodes that are still in the plan.
     let planned = nodes.select(|node| plan.nodes.contains_key(node));
     let nodes = if planned.len() >= 3 { planned } else { nodes };
     Ok(nodes

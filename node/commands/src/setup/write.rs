@@ -1,8 +1,9 @@
-//! The folder that `castor setup write` makes: an archive for each host, and what they are made from.
+//! Builds the setup directory: an archive for each host, and the files that go into them.
 //!
-//! Promises: authority, keys, users and definitions are made once and kept, whatever somebody changed in them; the definition that
-//! is made never wins over one that the cluster keeps; the archives are written anew, each whole or not at all. The users file comes last: who has one was told the password. Does not: reach any
-//! host.
+//! The CA, keys, users and service definitions are created once, and later edits to them are kept.
+//! The generated definition never takes precedence over one stored in the cluster. Archives are
+//! rewritten atomically on each run. The users file is written last, so that it exists only if its
+//! generated password was also shown.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -30,19 +31,18 @@ use castor_url::Url;
 use castor_util::clock::Rng;
 use castor_util::files::{self, PRIVATE, PUBLIC};
 
-/// The file that names the application for which a definition was made. It is empty in the folder of a cluster that comes from a
-/// backup, and so has its own definitions.
+/// Records the service URL for which a definition was generated. It is empty if the cluster was
+/// restored from a backup, and so has its own definitions.
 pub(super) const SERVICE_MARKER_FILE: &str = ".application";
-/// Certificates with fewer days left are issued anew.
 const RENEW_BEFORE_DAYS: u64 = 60;
-/// Ports of the nodes: for people, operators, and each other.
 const HTTP_PORT: u16 = 8443;
 const OPS_PORT: u16 = 8444;
 const CLUSTER_PORT: u16 = 8445;
 const PRIMARY_PORT: u16 = 8446;
-/// The file that marks a node which was added to an existing cluster, beside its certificates.
+/// Marks a node that was added to an existing cluster. It is stored next to the node's
+/// certificates.
 const ADDED_MARKER_FILE: &str = "added";
-/// Files in the archive of a node that do not come from the folder.
+/// Names in a node's archive that files in `files/` must not use.
 const RESERVED_ARCHIVE_FILES: [&str; 8] = [
     ADDED_MARKER_FILE,
     "install",
@@ -61,7 +61,6 @@ const INSTALL: &str = include_str!("install.sh");
 const INSTALL_NODE: &str = include_str!("install-node.sh");
 const INSTALL_PROXY: &str = include_str!("install-proxy.sh");
 
-/// A host and what it gets.
 #[derive(Debug, Serialize)]
 pub(super) struct HostArchive {
     /// Name of the host in the plan.
@@ -70,34 +69,33 @@ pub(super) struct HostArchive {
     pub(super) archive: PathBuf,
 }
 
-/// What was written.
+/// The result of `castor setup write`.
 #[derive(Debug, Serialize)]
 pub(super) struct SetupSummary {
     pub(super) folder: PathBuf,
-    /// Files that were missing, or held certificates that end soon.
+    /// New files and renewed certificates.
     #[serde(rename = "made")]
     pub(super) created: Vec<PathBuf>,
-    /// What was not made, and why.
+    /// Warnings and instructions for the operator.
     pub(super) notes: Vec<String>,
     pub(super) hosts: Vec<HostArchive>,
     pub(super) voters: Vec<String>,
     pub(super) public_url: String,
-    /// The first user, when it was made in this run.
+    /// The first user, if this run created it.
     pub(super) user: Option<String>,
-    /// The first user's password, when it was made in this run.
+    /// The first user's password, if this run generated it.
     pub(super) password: Option<String>,
 }
 
-/// The users file.
 struct InitialUsersFile {
     text: Zeroizing<Vec<u8>>,
-    /// Whether it is to be written.
+    /// Whether the file still has to be written.
     is_new: bool,
-    /// The first user's password, when it was made in this run.
+    /// The first user's password, if this run generated it.
     password: Option<String>,
 }
 
-/// The folder, open for one run.
+/// One run of `castor setup write`.
 pub(super) struct SetupWriter<'a> {
     pub(super) plan: &'a SetupPlan,
     pub(super) dir: &'a Path,
@@ -106,10 +104,12 @@ pub(super) struct SetupWriter<'a> {
 }
 
 impl SetupWriter<'_> {
-    /// Makes what is missing, and all archives; `program` is what the nodes will run. What a running node gave out comes first.
+    /// Applies `export`, if any, then creates the missing files and all archives. `binary` is the
+    /// executable to install on the nodes.
     ///
     /// # Errors
-    /// When something cannot be read, used or written, with the remedy.
+    ///
+    /// Fails if a file cannot be read, parsed or written.
     pub(super) fn write(
         &self,
         binary: &[u8],
@@ -163,11 +163,11 @@ impl SetupWriter<'_> {
         })
     }
 
-    /// Takes over what a running node gave out.
     fn apply_export(&self, export: &NodeExport, voters: &VoterSet) -> anyhow::Result<Vec<String>> {
         let mut nodes = self.plan.nodes.iter();
         let node = nodes.find(|(name, _)| name.as_str() == export.node);
-        // One that has left the plan had the same settings of the plan as any other.
+        // If the exporting node is no longer in the plan, any node will do, because the plan
+        // settings are the same for all.
         let Some((name, address)) = node.or(self.plan.nodes.first_key_value()) else {
             return Ok(Vec::new());
         };
@@ -194,7 +194,7 @@ impl SetupWriter<'_> {
         self.dir.join("authority")
     }
 
-    /// The certificate that people see: the plan's, or one made for trying out.
+    /// Returns the plan's certificate, or else the paths of a generated one for testing.
     fn public_certificate(&self) -> CertificateFiles {
         let generated = || CertificateFiles::new(&self.ca_dir(), "front");
         self.plan
@@ -203,7 +203,7 @@ impl SetupWriter<'_> {
             .unwrap_or_else(generated)
     }
 
-    /// Authorities, key ring and certificates.
+    /// Creates the missing CAs, key ring and certificates, and returns their paths.
     fn ensure_secrets(&self) -> anyhow::Result<Vec<PathBuf>> {
         let (plan, now_ms, folder) = (self.plan, self.now_ms, self.ca_dir());
         create_private_dir(&folder)?;
@@ -230,7 +230,7 @@ impl SetupWriter<'_> {
             now_ms,
             min_days_left,
         };
-        // What an earlier authority issued is of no use to the nodes, however long it lasts.
+        // A new CA must reissue all certificates, however long the old ones remain valid.
         let [cluster_policy, web_policy] = ["ca.pem", "http-ca.pem"].map(|ca_file| {
             let is_new = created.contains(&folder.join(ca_file));
             policy(if is_new {
@@ -292,7 +292,7 @@ impl SetupWriter<'_> {
             let pem = std::fs::read_to_string(&paths.certificate)
                 .with_context(|| format!("cannot read {}", paths.certificate.display()))?;
             let name = &self.plan.name;
-            // That of web certificates is bound to no cluster.
+            // The web CA has no cluster name.
             if let Some(other) = super::super::pki::ca_cluster_name(&pem)
                 && other != *name
             {
@@ -308,7 +308,8 @@ impl SetupWriter<'_> {
         secrets::load_or_create_ca(paths, &self.plan.name, create)
     }
 
-    /// The users file, or a text for it with the first user, whose password is `password` or made.
+    /// Reads the users file, or prepares one with the first user. A password is generated unless
+    /// one is given.
     fn prepare_users(
         &self,
         password: Option<Zeroizing<String>>,
@@ -339,8 +340,9 @@ impl SetupWriter<'_> {
         })
     }
 
-    /// The folder of definitions. That of the plan's application is made once: whoever removes it may have moved it to the
-    /// cluster. Returns what should be known.
+    /// Creates and validates the services directory, and returns notes for the operator. The
+    /// definition for the plan's service is generated only once, because the operator may since
+    /// have moved it into the cluster.
     fn ensure_services(&self, created: &mut Vec<PathBuf>) -> anyhow::Result<Vec<String>> {
         let folder = self.dir.join("services");
         create_private_dir(&folder)?;
@@ -362,7 +364,7 @@ impl SetupWriter<'_> {
             files::write(&marker, service_url.as_bytes(), PUBLIC)?;
         }
         let loaded = ServiceFolder::open(folder)?;
-        // The keys of applications lie on the nodes.
+        // The public keys of services exist only on the nodes.
         let all_problems = loaded.problems().iter();
         let problems: Vec<String> = all_problems
             .filter(|problem| problem.diagnostic.key != "publicKey.location")
@@ -374,7 +376,6 @@ impl SetupWriter<'_> {
         Ok(notes)
     }
 
-    /// Everything that one node gets.
     fn build_node_archive(
         &self,
         name: &NodeName,
@@ -438,7 +439,6 @@ impl SetupWriter<'_> {
         Ok(archive.finish())
     }
 
-    /// Everything that the host of nginx gets.
     fn build_proxy_archive(&self) -> anyhow::Result<Vec<u8>> {
         let mut archive = TarBuilder::new("proxy", self.now_ms)?;
         let script =
@@ -459,7 +459,7 @@ impl SetupWriter<'_> {
         Ok(archive.finish())
     }
 
-    /// What Prometheus needs to find the nodes, and the alerts.
+    /// Writes a scrape configuration and the alert rules.
     fn write_prometheus_files(&self) -> anyhow::Result<()> {
         files::write(&self.dir.join("castor-rules.yml"), ALERT_RULES, PUBLIC)?;
         let nodes = self.plan.nodes.values();
@@ -482,7 +482,7 @@ fn read(path: &Path) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     Ok(Zeroizing::new(bytes))
 }
 
-/// The script that installs a host: the beginning that all have, and what is its own.
+/// Renders the common preamble followed by the host-specific `body`.
 fn render_install_script(name: &str, description: &str, body: &str) -> anyhow::Result<String> {
     templates::render_template(
         &format!("{INSTALL}{body}"),
@@ -490,8 +490,8 @@ fn render_install_script(name: &str, description: &str, body: &str) -> anyhow::R
     )
 }
 
-/// One node's configuration: what differs between nodes, and what the plan says. A key that is missing has its default, or
-/// what the cluster sets for all nodes.
+/// Includes only per-node values and those from the plan, so that defaults and cluster-wide
+/// settings apply to the rest.
 fn node_params(
     plan: &SetupPlan,
     voters: &VoterSet,
@@ -499,7 +499,7 @@ fn node_params(
     address: IpAddr,
 ) -> NodeTemplateParams {
     let with_port = |address: IpAddr, port| SocketAddr::new(address, port).to_string();
-    // Where others may read, the node itself still reads over loopback.
+    // Bind to all addresses, so that loopback keeps working when remote monitoring is enabled.
     let wildcard = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
     let ops = if plan.monitoring.is_empty() {
         String::new()
@@ -543,7 +543,6 @@ fn node_params(
     }
 }
 
-/// nginx's configuration.
 fn nginx_params(plan: &SetupPlan) -> NginxTemplateParams {
     let nodes_on_port = |port| {
         let nodes = plan.nodes.values();
@@ -568,7 +567,8 @@ fn nginx_params(plan: &SetupPlan) -> NginxTemplateParams {
     }
 }
 
-/// Name and text of the definition of an application: its address and all below it. Every other definition comes first.
+/// Returns the file name and text of a definition that matches `service_url` and everything below
+/// it. It is evaluated last.
 fn initial_definition(service_url: &str) -> (String, String) {
     let address = service_url.trim_end_matches('/');
     let host = Url::parse(address).map_or(address, |url| url.without_scheme());
@@ -584,7 +584,7 @@ fn initial_definition(service_url: &str) -> (String, String) {
         .collect();
     let digest = blake3::hash(address.as_bytes());
     let [a, b, c, d, ..] = *digest.as_bytes();
-    // An id that others are unlikely to have, and that a second run comes to again.
+    // Deriving the id from the URL makes it repeatable and unlikely to collide.
     let id = u32::from_be_bytes([a, b, c, d]);
     let definition = json!({
         "@class": "org.apereo.cas.services.CasRegisteredService",

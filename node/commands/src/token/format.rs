@@ -1,7 +1,8 @@
-//! The content of a join token, and its text.
+//! The contents and text encoding of a join token.
 //!
-//! Version 1 is `castor-token-v1.`, the JSON of [`JoinToken`] in base64url, a dot, and a checksum. A later release must read it. The
-//! checksum finds a truncated copy; it does not protect against forgery.
+//! Version 1 is `castor-token-v1.`, the JSON of [`JoinToken`] in base64url, a dot, and a checksum.
+//! Later releases must keep reading it. The checksum detects truncation; it does not protect
+//! against forgery.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
@@ -28,7 +29,7 @@ pub(super) struct JoinToken {
     pub(super) cluster_cas: Vec<String>,
     /// The CA certificates of the token, PEM; two while it is being replaced.
     pub(super) join_cas: Vec<String>,
-    /// The first key ring, as a file has it. The nodes may have rotated it away since.
+    /// The initial key ring, in file format. The nodes may have rotated their keys since.
     pub(super) keyring: String,
     /// The join keys, as a key ring file.
     pub(super) join_keyring: Option<String>,
@@ -41,7 +42,7 @@ pub(super) struct JoinToken {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum TokenIdentity {
-    /// This CA signs it. `next` is trusted already, and signs after the next step of a replacement.
+    /// `ca` signs it. `next` is already trusted, and takes over in the next replacement step.
     Signer {
         ca: PemCredential,
         next: Option<PemCredential>,
@@ -76,7 +77,7 @@ pub(super) enum JoinTokenError {
 }
 
 impl JoinToken {
-    /// Reads a token. White space is ignored, because mail and terminals wrap long lines.
+    /// Parses a token. Whitespace is ignored, because email and terminals wrap long lines.
     pub(super) fn parse(text: &str) -> Result<Self, JoinTokenError> {
         let text: Zeroizing<String> = Zeroizing::new(text.split_whitespace().collect());
         let Some(rest) = text.strip_prefix(PREFIX) else {
@@ -113,7 +114,7 @@ impl JoinToken {
         is_valid.then_some(token).ok_or(JoinTokenError::Damaged)
     }
 
-    /// The token as one line.
+    /// Encodes the token as one line.
     pub(super) fn format(&self) -> serde_json::Result<Zeroizing<String>> {
         let json = Zeroizing::new(serde_json::to_vec(self)?);
         let body = Zeroizing::new(URL_SAFE_NO_PAD.encode(&*json));
@@ -124,7 +125,7 @@ impl JoinToken {
         )))
     }
 
-    /// The certificate and key of a node.
+    /// Issues a certificate and key for `node`, or returns those embedded in a single-node token.
     pub(super) fn credential_for(
         &self,
         node: &NodeName,
@@ -147,7 +148,7 @@ impl JoinToken {
         }
     }
 
-    /// Every CA certificate that a joined node trusts.
+    /// Returns all CA certificates that a joined node trusts.
     pub(super) fn trusted_cas(&self) -> Vec<String> {
         [self.cluster_cas.as_slice(), &self.join_cas].concat()
     }

@@ -74,7 +74,7 @@ pub(crate) struct JoinArgs {
     json: bool,
 }
 
-/// Why this host does not take a token.
+/// Why a token cannot be used on this host.
 #[derive(Debug, thiserror::Error)]
 enum JoinError {
     #[error("the token is for the cluster {of_token}, but cluster.name is {configured}")]
@@ -92,7 +92,6 @@ enum JoinError {
     NotANode(String),
 }
 
-/// A file to write.
 struct PlannedFile {
     path: PathBuf,
     text: String,
@@ -181,7 +180,8 @@ fn plan_files(
     };
     NodeIdentity::from_pem(&pem, &token.cluster, &node, now)
         .context("the token gives no usable certificate")?;
-    // The stored keys descend from the ring that the node has. With another ring, its next start could refuse them.
+    // Keep an existing key ring. The node's stored keys descend from it, and could be rejected at
+    // the next start with a different ring.
     if args.force || !args.dir.join("keyring").exists() {
         planned.push(file("keyring", token.keyring.clone(), true));
     }
@@ -237,7 +237,7 @@ fn check_existing_files(args: &JoinArgs, token: &JoinToken) -> anyhow::Result<()
     error.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// The configuration of the token with what this host adds.
+/// Adds this host's settings to the configuration in the token.
 fn plan_config(args: &JoinArgs, token: &JoinToken, node: &NodeName) -> anyhow::Result<PlannedFile> {
     let mut config: DocumentMut = token
         .files
@@ -312,7 +312,8 @@ fn create_folder(folder: &Path, group: Option<u32>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The group by which the service reads what root writes: that of the nearest existing directory, as the packages set it.
+/// When running as root, returns the group through which the service reads its files. The packages
+/// set it on the nearest existing directory.
 fn service_group(folder: &Path) -> Option<u32> {
     let existing = folder
         .ancestors()
@@ -325,7 +326,7 @@ fn exec_serve(args: &JoinArgs) -> anyhow::Error {
     let program = std::env::current_exe().unwrap_or_else(|_| "castor".into());
     let mut serve = std::process::Command::new(program);
     serve.arg("serve").arg("--config").arg(&args.config);
-    // So that `castor doctor` can report that the token is within the server's reach.
+    // Lets `castor doctor` report that the server can read the token.
     serve.env(TOKEN_FILE_VARIABLE, &args.token_file);
     anyhow::Error::from(serve.exec()).context("cannot run `castor serve`")
 }

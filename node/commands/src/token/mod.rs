@@ -1,7 +1,10 @@
-//! `castor token new|update|renew` and `castor join`: a host becomes a node from one line of text.
+//! `castor token new|update|renew` and `castor join`: join tokens, which turn a host into a node
+//! with one line of text.
 //!
-//! A token has a CA with its key, and a join key. `castor join` signs the host's certificate with the CA, and keeps no signing key.
-//! The join key opens the cluster's current key ring, so a token does not go stale. None of this needs a network or a running node.
+//! A token contains a CA with its private key, and a join key. `castor join` signs the host's
+//! certificate with the CA and does not keep the CA key. The join key decrypts the cluster's
+//! current key ring, so a token survives key rotation. None of this needs a network or a running
+//! node.
 
 mod format;
 mod join;
@@ -33,10 +36,9 @@ use super::{CommandError, CommandResult, print, print_stderr};
 use format::{JoinToken, PemCredential, TokenIdentity};
 pub(super) use join::{JoinArgs, run as join};
 
-/// The name of the configuration among the files of a token.
 const CONFIG_FILE_NAME: &str = "castor.toml";
 const MAX_FILES_BYTES: usize = 1 << 20;
-/// Longest token that is read. JSON and base64 make its files longer.
+/// Allows for the overhead of JSON and base64.
 const MAX_TOKEN_BYTES: u64 = 4 << 20;
 
 /// Creates and replaces the join token, with which `castor join` makes a host a node.
@@ -146,7 +148,7 @@ pub(super) fn run(args: &TokenArgs) -> CommandResult {
 fn create(args: &NewTokenArgs, now: u64, rng: &Rng) -> Result<JoinToken, CommandError> {
     let files = read_files_option(args.files.as_deref())?;
     if let (Some(dir), Some(files)) = (&args.dir, &files) {
-        // A refusal must come before the token is recorded in the directory.
+        // Check before the token is recorded in the directory.
         let (_, cas, _) = read_cluster(dir)?;
         secrets::check_files(files, &cas)?;
     }
@@ -284,7 +286,7 @@ fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<Join
     })
 }
 
-/// The name, the CA certificates and the key ring of the cluster in this directory.
+/// Reads the cluster name, CA certificates and key ring from `dir`.
 fn read_cluster(dir: &Path) -> anyhow::Result<(String, Vec<String>, String)> {
     let read = |name: &str| {
         let path = dir.join(name);
@@ -296,7 +298,7 @@ fn read_cluster(dir: &Path) -> anyhow::Result<(String, Vec<String>, String)> {
     Ok((cluster, split_certificates(&cas), keyring))
 }
 
-/// Takes the next step of a replacement. After each step, every node trusts what every other node presents.
+/// Performs the next step of replacing a token. Nodes at adjacent steps trust each other.
 fn renew(mut token: JoinToken, now: u64, rng: &Rng) -> anyhow::Result<(JoinToken, &'static str)> {
     let (ca, next) = match token.identity {
         TokenIdentity::Signer { ca, next } => (ca, next),
@@ -361,7 +363,7 @@ fn set_lineage(keyring: &str, lineage: &KeyLineage) -> anyhow::Result<String> {
     Ok(format!("{}{lineage}", *KeyRing::parse(keyring)?.format()))
 }
 
-/// The key file with a new current key. The old one stays as the previous key.
+/// Returns the key ring with a new current key, and the old one as the previous key.
 fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
     let old = KeyRing::parse(keyring)?.current().key().clone();
     let new = KeyRing::parse(&generate_keyring(now.max(old.created() + 1), rng)?)?;
@@ -370,7 +372,8 @@ fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
         .to_string())
 }
 
-/// The key file with a new key that does not encrypt yet. Otherwise the first node to get it would use it before its peers have it.
+/// Returns the key ring with a new key that is not used for encryption yet. Otherwise the first
+/// node to receive it would use it before its peers have it.
 fn add_next_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
     let current = KeyRing::parse(keyring)?.current().key().clone();
     let next = KeyRing::parse(&add_key(keyring, now, rng)?)?
@@ -392,7 +395,7 @@ fn keep_newest_key(keyring: &str) -> anyhow::Result<String> {
     Ok(KeyRing::new(None, current, None)?.format().to_string())
 }
 
-/// Orders the join keys of the steps of replacements.
+/// Returns a sort key that orders join key rings by replacement step.
 fn generation(join_keys: &KeyRing) -> (u64, bool) {
     (
         join_keys.current().key().created(),
@@ -426,7 +429,7 @@ fn read_without_secrets(file: &Path) -> Result<JoinToken, CommandError> {
     Ok(token)
 }
 
-/// The files below a directory, without hidden ones and without the keys of a node.
+/// Reads all files under `dir`, except hidden files and the `pki` directory.
 fn read_files(dir: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let (mut contents, mut folders, mut bytes) = (BTreeMap::new(), vec![dir.to_owned()], 0);
     while let Some(folder) = folders.pop() {

@@ -12,7 +12,7 @@ use rcgen::KeyPair;
 use crate::pki::ca_cluster_name;
 use crate::renewal::split_certificates;
 
-/// How a token begins: as printed, and in base64 as in a Kubernetes secret.
+/// The start of a token, in plain text and base64-encoded as in a Kubernetes secret.
 const TOKEN_PREFIXES: [&str; 2] = ["castor-token-v1.eyJ", "Y2FzdG9yLXRva2VuLXYx"];
 
 /// A file that a token must not carry, with its name.
@@ -28,7 +28,7 @@ pub(super) enum SecretFileError {
     ClusterKey(String),
 }
 
-/// Checks the files for a token of the cluster with these CA certificates.
+/// Fails if a file contains a join token, or the private key of a cluster CA or a node.
 pub(super) fn check_files(
     files: &BTreeMap<String, String>,
     cas: &[String],
@@ -78,7 +78,7 @@ pub(super) fn remove_secret_files(token: &mut super::JoinToken) -> Vec<String> {
     removed
 }
 
-/// The public key in the certificate of a cluster's CA or of a node.
+/// Returns the public key if the certificate belongs to a cluster CA or a node.
 fn read_cluster_key(pem: &str) -> Option<Vec<u8>> {
     use x509_parser::extensions::GeneralName::DNSName;
     let der = PemBundle::parse(pem)

@@ -1,4 +1,5 @@
-//! Tests the text of a token and the steps of its replacement. `tests/node/join.rs` has the tests with running nodes.
+//! Tests the token format and the replacement steps. Tests with running nodes are in
+//! `tests/node/join.rs`.
 
 use proptest::{prop_assert, proptest};
 

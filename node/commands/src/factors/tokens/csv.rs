@@ -1,4 +1,5 @@
-//! Tables of tokens, with and without a heading, as makers send them and spreadsheets save them.
+//! Parses CSV seed files of hardware tokens, with or without a header row, as vendors send them or
+//! spreadsheets save them.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::csv_rows;
 use crate::table::sanitize;
 use castor_api::tokens::NewHardwareToken;
 
-/// What may follow the name of a column, as in `Time Step (s)`.
+/// Units that may follow a column name, as in `Time Step (s)`.
 const HEADER_SUFFIXES: [&str; 8] = [
     "",
     "s",
@@ -21,7 +22,7 @@ const HEADER_SUFFIXES: [&str; 8] = [
     "hex",
     "base32",
 ];
-/// Cells that say what a token without such a column has anyway.
+/// Values equal to the defaults. A column with only these can safely be ignored.
 const DEFAULT_VALUES: [&str; 8] = [
     "totp",
     "time",
@@ -32,10 +33,9 @@ const DEFAULT_VALUES: [&str; 8] = [
     "sha1",
     "sha-1",
 ];
-/// Rows in which a heading is looked for; makers write a title above it.
+/// Vendors may put a title above the header row.
 const HEADER_SEARCH_ROWS: usize = 10;
 
-/// What a column has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TokenColumn {
     Serial,
@@ -47,7 +47,7 @@ enum TokenColumn {
     Counter,
 }
 
-/// The names of each column. If a table has several of them, the first in this list is used.
+/// The accepted names of each column, in order of preference.
 const COLUMN_NAMES: [(TokenColumn, &[&str]); 7] = [
     (
         TokenColumn::Serial,
@@ -152,15 +152,16 @@ const COLUMN_NAMES: [(TokenColumn, &[&str]); 7] = [
     ),
 ];
 
-/// The tokens of a table, each with what names it in a message. Columns that are not used are named in `notes`.
+/// Parses all rows, each with a label for error messages. Unused columns are reported in `notes`.
 ///
 /// # Errors
-/// It is no such table.
+///
+/// Fails if the text is not a table of tokens.
 pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledToken>, String> {
     let rows = csv_rows::parse(text).map_err(|error| error.to_string())?;
     let mut rows: Vec<csv_rows::CsvRow> = rows.collect();
     for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
-        // So spreadsheets keep a number as text: ="0123", or '0123.
+        // Spreadsheets mark a number as text with `="0123"` or `'0123`.
         *cell = Zeroizing::new(
             cell.trim_start_matches(['=', '\''])
                 .trim_matches('"')
@@ -191,7 +192,7 @@ pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledTo
             unnamed.extend(find_unlabeled_cells(&row.cells, &columns, width)?);
             Ok(token)
         });
-        // *Security*: what was taken for a serial number may be a secret.
+        // *Security*: a long value in the serial column may really be the secret.
         let name = match &token {
             Ok(_) => String::new(),
             Err(_) if serial.len() < 20 => format!("line {}, {serial}", row.line),
@@ -226,7 +227,7 @@ pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledTo
     }
 }
 
-/// The serial number of a row, and its token.
+/// Returns the serial number and the token.
 fn parse_row<'a>(
     row: &'a [Zeroizing<String>],
     columns: &[Option<TokenColumn>],
@@ -254,7 +255,7 @@ fn parse_row<'a>(
     (fields.serial, token)
 }
 
-/// The columns, if a row names at least serial number and secret.
+/// Returns `None` unless the row names at least the serial and secret columns.
 fn parse_header(row: &[Zeroizing<String>]) -> Option<Vec<Option<TokenColumn>>> {
     let normalize = |cell: &Zeroizing<String>| {
         cell.to_lowercase()
@@ -278,10 +279,11 @@ fn parse_header(row: &[Zeroizing<String>]) -> Option<Vec<Option<TokenColumn>>> {
     (has(TokenColumn::Serial) && has(TokenColumn::Secret)).then_some(columns)
 }
 
-/// A note for each column whose heading is not understood.
+/// Returns a note for each column with an unknown name.
 ///
 /// # Errors
-/// Its values look like a setting for which a default would be used.
+///
+/// Fails if such a column looks like a token parameter with a value other than the default.
 fn check_unused_columns(
     names: &[Zeroizing<String>],
     columns: &[Option<TokenColumn>],
@@ -325,10 +327,11 @@ fn check_unused_columns(
     Ok(notes)
 }
 
-/// The positions of the unused cells that are not under one of the `width` headings.
+/// Returns the indexes of unused cells beyond the `width` columns of the header.
 ///
 /// # Errors
-/// A short number could be a row number, a counter or a setting.
+///
+/// Fails on a short number, which could be a row number, a counter or a parameter.
 fn find_unlabeled_cells(
     row: &[Zeroizing<String>],
     columns: &[Option<TokenColumn>],
@@ -356,9 +359,9 @@ fn find_unlabeled_cells(
     }
 }
 
-/// What the cells of a row without a heading look like.
+/// Infers the columns of a file without a header from the values in one row.
 fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
-    // A serial number can have hexadecimal digits only, but no secret is as short.
+    // A serial number may also be valid hex, but the secret is always longer.
     let secrets = row
         .iter()
         .enumerate()
@@ -372,7 +375,7 @@ fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
         let guess = match guess_parameter_column(&cell.to_lowercase()) {
             _ if Some(index) == secret_index => Some(TokenColumn::Secret),
             _ if cell.is_empty() => None,
-            // A number in the first column may count the rows.
+            // A number in the first column may be a row number.
             Some(TokenColumn::Digits | TokenColumn::Period) if index == 0 => {
                 Some(TokenColumn::Serial)
             }
@@ -385,7 +388,7 @@ fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
     columns
 }
 
-/// The setting that a cell in lower case looks like.
+/// `cell` must be lowercase.
 fn guess_parameter_column(cell: &str) -> Option<TokenColumn> {
     match cell {
         "totp" | "hotp" | "ocra" | "time" | "event" | "oath-totp" | "oath-hotp" => {
@@ -399,7 +402,7 @@ fn guess_parameter_column(cell: &str) -> Option<TokenColumn> {
     }
 }
 
-/// Whether a spreadsheet has made a rounded number of a text, such as `3.13E+39`.
+/// Detects a value that a spreadsheet has rounded, such as `3.13E+39`.
 fn is_scientific_notation(text: &str) -> bool {
     let (number, exponent) = text.split_once(['E', 'e']).unwrap_or_default();
     let is_number = |text: &str| {
@@ -416,7 +419,7 @@ fn rounding_message(field: &str) -> String {
     format!("a spreadsheet has rounded the {field}: use the file as the vendor sent it")
 }
 
-/// Reads a secret in hexadecimal digits or Base32.
+/// Parses a secret in hex or Base32.
 fn parse_secret(text: &str) -> Result<TotpSecret, String> {
     if is_scientific_notation(text) {
         return Err(rounding_message("secret"));

@@ -1,4 +1,4 @@
-//! `castor factors tokens import|list|give|take|remove`: hardware tokens, for people without a phone.
+//! `castor factors tokens import|list|give|take|remove`: manages hardware TOTP tokens.
 
 mod csv;
 mod pskc;
@@ -21,9 +21,7 @@ use castor_util::formatting::pluralize;
 use pskc::TransportSecret;
 use seed_file::ParsedTokens;
 
-/// Largest file of a maker.
 const MAX_FILE_BYTES: u64 = 32 << 20;
-/// Tokens in one request.
 const TOKENS_PER_REQUEST: usize = 500;
 
 /// Manages hardware TOTP tokens and assigns them to users who have no phone.
@@ -173,7 +171,7 @@ fn post_action(args: &SerialArgs, action: &str) -> Result<Value, CommandError> {
     Ok(AdminClient::new(&args.node)?.post(&path, form)?)
 }
 
-/// `says` gets the person, and whether they need a pass now.
+/// `summary` receives the user name, and whether the user now needs a bypass code.
 fn print_result(
     response: &Value,
     json: bool,
@@ -219,7 +217,6 @@ fn list(free: bool, node: &NodeArgs, json: bool) -> CommandResult {
     }
 }
 
-/// The first line of a file.
 fn read_first_line(path: &Path) -> Result<Zeroizing<String>, CommandError> {
     let text = read_bounded(path).with_context(|| format!("cannot read {}", path.display()))?;
     let text = Zeroizing::new(text);

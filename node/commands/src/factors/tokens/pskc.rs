@@ -1,7 +1,8 @@
-//! PSKC files (RFC 6030), plain or encrypted with a key that the maker sends apart, or with a passphrase.
+//! Parses PSKC files (RFC 6030) that are unencrypted, or encrypted with a transport key or a
+//! passphrase.
 //!
-//! Makers write the namespaces in different ways, so elements are found by their names alone. Nothing here decides about
-//! anybody's access: an operator has chosen the file.
+//! Vendors use namespaces inconsistently, so elements are matched by local name only. That is
+//! acceptable because the file comes from an operator, and no access decision is made here.
 
 use std::num::NonZeroU32;
 
@@ -18,20 +19,18 @@ use zeroize::Zeroizing;
 use super::seed_file::{LabeledToken, RawTokenFields};
 use castor_api::tokens::NewHardwareToken;
 
-/// Most rounds that the key of a passphrase may take.
 const MAX_PBKDF2_ITERATIONS: u32 = 10_000_000;
 
-/// What opens an encrypted file.
+/// The secret that decrypts a PSKC file.
 pub(super) enum TransportSecret {
-    /// Nothing: the file must be plain.
+    /// The file must be unencrypted.
     None,
-    /// A key that the maker has sent.
+    /// An AES key that the vendor sends separately.
     Key(Zeroizing<Vec<u8>>),
-    /// A passphrase.
     Passphrase(Zeroizing<String>),
 }
 
-/// The bytes of hexadecimal digits; `None` if there is another letter or half a byte.
+/// Returns `None` for a non-hex character or an odd length.
 pub(super) fn decode_hex(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     let digits = text.chars().map(|c| c.to_digit(16));
     let digits: Option<Vec<u32>> = digits.collect();
@@ -43,7 +42,6 @@ pub(super) fn decode_hex(text: &str) -> Option<Zeroizing<Vec<u8>>> {
 }
 
 impl TransportSecret {
-    /// Reads a key in hexadecimal digits.
     pub(super) fn from_hex_key(text: &str) -> Result<Self, String> {
         let compact: Zeroizing<String> =
             Zeroizing::new(text.chars().filter(|c| !c.is_whitespace()).collect());
@@ -80,15 +78,17 @@ fn decode_base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
         .map_err(|_| "a value is not Base64".to_owned())
 }
 
-/// The tokens of a file, each with what names it in a message.
+/// Parses all tokens, each labeled with its serial number.
 ///
 /// # Errors
-/// It is no such file, or the key does not open it.
+///
+/// Fails if the text is not PSKC, or cannot be decrypted.
 pub(super) fn parse(
     text: &str,
     transport_secret: &TransportSecret,
 ) -> Result<Vec<LabeledToken>, String> {
-    // It may name the encoding that the file had.
+    // Drop the XML declaration, which may name the encoding that the file had before it was
+    // decoded.
     let text = text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t']);
     let body = match text.strip_prefix("<?xml") {
         Some(declared) => declared.split_once("?>").map_or("", |(_, body)| body),
@@ -174,11 +174,11 @@ fn parse_key_package(
     fields.to_token(secret)
 }
 
-/// What opens the secrets of a file.
+/// The keys that protect the secrets in a `KeyContainer`.
 #[derive(Default)]
 struct ContainerKeys {
     encryption: Option<Zeroizing<Vec<u8>>>,
-    /// Proves that a secret was opened with the right key.
+    /// Verifies `ValueMAC`, which also detects a wrong key.
     mac: Option<hmac::Key>,
 }
 
@@ -221,7 +221,7 @@ impl ContainerKeys {
         Ok(keys)
     }
 
-    /// The bytes of a secret.
+    /// Decodes a `Secret` element, decrypting it if necessary.
     fn read_secret(&self, secret: &Element) -> Result<Zeroizing<Vec<u8>>, String> {
         if let Some(plain) = child(secret, "PlainValue") {
             return decode_base64(plain.text().unwrap_or_default());
@@ -235,7 +235,7 @@ impl ContainerKeys {
         Ok(plain)
     }
 
-    /// An encrypted value, as it is written and opened.
+    /// Returns the ciphertext and the plaintext.
     fn decrypt(&self, element: &Element) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), String> {
         let key = self.encryption.as_ref();
         let key = key.ok_or("is encrypted, and the file does not say how")?;
@@ -282,7 +282,6 @@ fn parse_mac_algorithm(name: &str) -> Result<hmac::Algorithm, String> {
     }
 }
 
-/// The key that a passphrase makes.
 fn derive_key(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, String> {
     let params = child(method, "PBKDF2-params")
         .ok_or("does not specify how to derive the key from the passphrase")?;

@@ -1,4 +1,4 @@
-//! The tokens in the files of their makers.
+//! Reads hardware tokens from vendor seed files in CSV or PSKC format.
 
 use castor_factors::token::{HardwareToken, TotpAlgorithm};
 use castor_factors::totp::TotpSecret;
@@ -12,20 +12,19 @@ use crate::table::sanitize;
 use castor_api::tokens::NewHardwareToken;
 use castor_util::text::{TextDecodeError, decode};
 
-/// What files have.
 #[derive(Default)]
 pub(super) struct ParsedTokens {
     pub(super) tokens: Vec<NewHardwareToken>,
-    /// What cannot be taken, with the reason.
+    /// A message for each token that cannot be imported.
     pub(super) rejected: Vec<String>,
-    /// Columns that are not used.
+    /// Notes about unused columns.
     pub(super) notes: Vec<String>,
 }
 
-/// What names a token in a message, and the token or why it cannot be taken.
+/// A label for error messages, and the token or the reason why it is invalid.
 pub(super) type LabeledToken = (String, Result<NewHardwareToken, String>);
 
-/// What a file says of a token. What it leaves out is as with most tokens.
+/// The unparsed parameters of a token. Empty fields take the usual TOTP defaults.
 #[derive(Default)]
 pub(super) struct RawTokenFields<'a> {
     pub(super) serial: &'a str,
@@ -35,18 +34,18 @@ pub(super) struct RawTokenFields<'a> {
     pub(super) algorithm: &'a str,
     /// The moving factor of HOTP.
     pub(super) counter: &'a str,
-    /// By how many steps its clock is ahead.
+    /// How many time steps the token's clock is ahead.
     pub(super) drift_steps: &'a str,
 }
 
-/// A whole number with blanks around it, and perhaps with its unit, such as `60 s`. `otherwise` if there is none.
+/// Parses an integer with an optional unit, such as `60 s`. Returns `default` for empty text.
 fn parse_number(text: &str, default: i64) -> Option<i64> {
     let text = text.trim();
     let end = text
         .char_indices()
         .find(|(index, c)| !(c.is_ascii_digit() || (*index == 0 && *c == '-')));
     let (number, unit) = text.split_at(end.map_or(text.len(), |(index, _)| index));
-    // Spreadsheets write 60.0, too.
+    // Spreadsheets may write `60.0`.
     let unit = unit.trim().trim_start_matches(['.', ',']).trim_matches('0');
     match (text, unit.to_lowercase().as_str()) {
         ("", _) => Some(default),
@@ -70,17 +69,14 @@ fn parse_algorithm(text: &str) -> Option<TotpAlgorithm> {
 }
 
 impl RawTokenFields<'_> {
-    /// The token with this secret.
-    ///
-    /// # Errors
-    /// Why there is none.
+    /// Validates the parameters and combines them with the secret.
     pub(super) fn to_token(
         &self,
         secret: Result<TotpSecret, String>,
     ) -> Result<NewHardwareToken, String> {
         let kind = self.kind.trim().to_lowercase();
         let kind_is = |suffixes: &[&str]| suffixes.iter().any(|suffix| kind.ends_with(suffix));
-        // Lists of both kinds have a counter of 0 for tokens with a time step.
+        // In files that mix HOTP and TOTP, time-based tokens have a counter of 0.
         let has_counter = !matches!(
             (self.counter.trim(), self.period.is_empty()),
             ("", _) | ("0", false)
@@ -118,7 +114,7 @@ impl RawTokenFields<'_> {
     }
 }
 
-/// The text of a file. What matters in it is ASCII, so any code page will do.
+/// The relevant content is ASCII, so any legacy code page can be read as Windows-1252.
 fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, TextDecodeError> {
     match decode(bytes) {
         Err(TextDecodeError::NotUtf8 { .. }) => {
@@ -130,10 +126,11 @@ fn decode_text(bytes: &[u8]) -> Result<Zeroizing<String>, TextDecodeError> {
 }
 
 impl ParsedTokens {
-    /// Adds what a file has.
+    /// Adds the tokens of one file.
     ///
     /// # Errors
-    /// The file is none of a maker, or its key is missing.
+    ///
+    /// Fails if it is not a seed file, or cannot be decrypted.
     pub(super) fn add_file(
         &mut self,
         name: &str,

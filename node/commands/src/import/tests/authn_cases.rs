@@ -1,6 +1,6 @@
 //! Properties of `cas.authn`, one per line, and the expected result for each.
 
-/// As [`super::cases::CASES`].
+/// Has the same format as [`super::cases::CASES`].
 pub(super) const AUTHN_CASES: &[(&str, &str, bool, &str)] = &[
     (
         "cas.authn.pm.reset.mail.from=help@example.org",

@@ -1,6 +1,6 @@
 //! Properties outside `cas.authn`, one per line, and the expected result for each.
 
-/// A line, its result, whether it matters to security, and part of the message.
+/// Each case is a line, its status, whether it is security-relevant, and part of the note.
 pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
     (
         "cas.sso.services.allow-missing-service-parameter=true",

@@ -1,4 +1,5 @@
-//! A property that changes who logs in, or with which attributes, is imported or needs attention.
+//! Tests that every property that affects who can log in, or with which attributes, is either
+//! imported or flagged.
 
 use super::super::report::render_text;
 use super::{import, load_config, outcome_for};

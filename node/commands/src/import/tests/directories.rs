@@ -1,11 +1,12 @@
-//! Tests of directories: nobody gets another name, and no property costs the others.
+//! Tests the import of LDAP directories: user names must not change, and one invalid property must
+//! not block the others.
 
 use super::super::convert::ImportStatus;
 use super::super::report::status_label;
 use super::{ConfigImport, import, load_config, outcome_for};
 use castor_config::DirectoryConfig;
 
-/// A directory in which people are searched, with more lines.
+/// Imports a search-based directory with `extra` properties.
 fn import_with(extra: &str) -> (ConfigImport, Vec<DirectoryConfig>) {
     let base = "cas.authn.ldap[0].type=AUTHENTICATED\n\
         cas.authn.ldap[0].ldap-url=ldaps://ldap.example.edu\n\

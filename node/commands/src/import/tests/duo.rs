@@ -1,4 +1,4 @@
-//! Tests of Duo.
+//! Tests the import of Duo settings.
 
 use super::super::report::{render_json, render_text, status_label};
 use super::{ConfigImport, import, load_config, outcome_for};
@@ -9,7 +9,8 @@ const DUO: &str = "cas.server.prefix=https://sso.example.edu/cas\n\
     cas.authn.mfa.duo[0].duo-integration-key=DIAAAAAAAAAAAAAAAAAA\n\
     cas.authn.mfa.duo[0].duoSecretKey=s3cret\n";
 
-/// The result, and its `[factors]`. Castor must read it once the secret is in its file.
+/// Returns the import and its `[factors]` table. Asserts that the output loads once the secret file
+/// exists.
 fn import_with(extra: &str) -> (ConfigImport, toml::Value) {
     let import = import(&format!("{DUO}{extra}")).unwrap();
     let toml = import.to_toml("cas.properties");

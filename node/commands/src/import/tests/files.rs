@@ -36,7 +36,7 @@ fn typical_file_is_converted() {
     );
     assert_eq!(config.http.prefix.0, "/cas");
     assert_eq!(config.http.listen.to_string(), "127.0.0.1:8443");
-    // The default of 2 h would be longer than the life.
+    // The default idle timeout of 2 h would exceed the lifetime.
     assert_eq!(config.tickets.tgt.max_life.as_secs(), 3600);
     assert_eq!(config.tickets.tgt.idle.as_secs(), 3600);
     assert_eq!(config.tickets.remember_me.max_life.as_secs(), 604_800);
@@ -199,7 +199,7 @@ fn exit_code_shows_whether_review_is_needed() {
         error.to_string().starts_with("1 item needs your attention"),
         "{error}"
     );
-    // The supported properties are there in any case.
+    // The supported properties are written even though the command fails.
     assert!(
         std::fs::read_to_string(&out)
             .unwrap()

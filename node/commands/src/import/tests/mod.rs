@@ -1,4 +1,4 @@
-//! Tests of the import.
+//! Tests of `castor config import`.
 
 mod authn_cases;
 mod cases;
@@ -22,13 +22,13 @@ fn import(text: &str) -> Result<ConfigImport, CommandError> {
     convert::import(properties::parse(text))
 }
 
-/// The result for the first property whose name ends like this.
+/// Returns the outcome of the first property whose name ends in `name`.
 fn outcome_for<'a>(import: &'a ConfigImport, name: &str) -> &'a PropertyOutcome {
     let mut rows = import.outcomes.iter();
     rows.find(|row| row.name.ends_with(name)).unwrap()
 }
 
-/// The configuration that `castor serve` would load from it.
+/// Loads the output as `castor serve` would.
 fn load_config(toml: &str) -> config::Config {
     let sources = ConfigSources {
         file: Some("castor.toml".into()),

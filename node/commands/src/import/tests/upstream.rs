@@ -1,4 +1,5 @@
-//! Tests of other providers: what they and the applications know stays, and nobody gets another's name.
+//! Tests the import of external IdPs: values that IdPs and services depend on are preserved, and
+//! user names cannot collide.
 
 use super::super::report::{render_json, render_text, status_label};
 use super::{ConfigImport, import, load_config, outcome_for};
@@ -17,7 +18,7 @@ const SAML: &str = "client-name=Partner keystore-path=file:///etc/cas/sp.jks key
     private-key-password=s3cret metadata.identity-provider-metadata-path=https://idp.example.edu/metadata";
 const CAS: &str = "client-name=Partner login-url=https://cas.other.edu/cas/login";
 
-/// The lines for one provider, from fields with blanks between them.
+/// Expands whitespace-separated fields to the property lines of one provider.
 fn provider_lines(provider: &str, fields: &str) -> String {
     let line = |field| format!("cas.authn.pac4j.{provider}.{field}\n");
     fields.split_whitespace().map(line).collect()
@@ -31,7 +32,7 @@ fn saml(extra: &str) -> String {
     provider_lines("saml[0]", &format!("{SAML} {extra}"))
 }
 
-/// The result, which Castor must read and which shows no secret, and the providers in force.
+/// Returns the import and the enabled IdPs. Asserts that the output loads and contains no secret.
 fn import_idps(text: &str) -> (ConfigImport, Vec<UpstreamConfig>) {
     let import = import(&format!("{SERVER}{text}")).unwrap();
     let toml = import.to_toml("cas.properties");
@@ -47,7 +48,8 @@ fn import_single(text: &str) -> (ConfigImport, UpstreamConfig) {
     (import, idps.remove(0))
 }
 
-/// The result as the operator has it after removing the `#` of the tables, and of the lines that begin like `chosen`.
+/// Uncomments the incomplete tables and the choices that start with one of `chosen`, as an operator
+/// would.
 fn uncomment_and_load(import: &ConfigImport, chosen: &[&str]) -> Vec<UpstreamConfig> {
     let toml = import.to_toml("cas.properties");
     let (active, comments) = toml.split_once("# Not complete").unwrap();

@@ -1,4 +1,4 @@
-//! The kinds of providers that Apereo CAS has, and which of those in a file it uses.
+//! The types of pac4j client in Apereo CAS, and the rules for which configured ones are active.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use super::super::convert::{ImportStatus, PropertyOutcome};
 use super::super::directories::split_index;
 use super::super::group::{FieldRule, FieldRules, PropertyGroup};
 
-/// The ready-made clients without a counterpart.
 const UNSUPPORTED_SOCIAL_CLIENTS: [&str; 11] = [
     "bitbucket",
     "dropbox",
@@ -21,7 +20,7 @@ const UNSUPPORTED_SOCIAL_CLIENTS: [&str; 11] = [
     "yahoo",
 ];
 
-/// The kinds in one `oidc[n]`. Apereo CAS uses the first that has an id.
+/// The client types within one `oidc[n]`. Apereo CAS uses the first that has an id.
 const OIDC_KINDS: [(&str, Pac4jClientKind); 5] = [
     ("azure.", Pac4jClientKind::Azure),
     ("google.", Pac4jClientKind::Google),
@@ -30,7 +29,6 @@ const OIDC_KINDS: [(&str, Pac4jClientKind); 5] = [
     ("generic.", Pac4jClientKind::Generic),
 ];
 
-/// For the fields of a provider that is not taken over.
 pub(super) const UNSUPPORTED_IDP_RULES: FieldRules = &[(
     &["withstate"],
     FieldRule::ManualUnless(
@@ -40,7 +38,6 @@ pub(super) const UNSUPPORTED_IDP_RULES: FieldRules = &[(
     ),
 )];
 
-/// A kind of provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pac4jClientKind {
     Azure,
@@ -48,21 +45,21 @@ pub(super) enum Pac4jClientKind {
     Keycloak,
     Apple,
     Generic,
-    /// `oidc[n]` without one of the kinds above, as older versions have it.
+    /// `oidc[n]` without a client type, as written for older versions.
     LegacyOidc,
     Saml,
     Cas,
     GitHub,
-    /// `google` outside `oidc[n]`, which Castor asks by OpenID Connect, too.
+    /// `google` outside `oidc[n]`. Castor uses OpenID Connect for it too.
     GoogleOAuth,
     Orcid,
     OAuth,
-    /// One of [`UNSUPPORTED_SOCIAL_CLIENTS`], whose position is the number of the provider.
+    /// One of [`UNSUPPORTED_SOCIAL_CLIENTS`]. Its position in that list serves as the index.
     Social,
 }
 
 impl Pac4jClientKind {
-    /// The kind, the number and the field of a canonical name below `cas.authn.pac4j.`.
+    /// Splits a canonical name under `cas.authn.pac4j.` into client type, index and field.
     pub(super) fn split_property(name: &str) -> Option<(Self, usize, &str)> {
         let (first, rest) = name.split_at_checked(name.find(['.', '['])?)?;
         let (number, field) = split_index(rest)?;
@@ -89,7 +86,7 @@ impl Pac4jClientKind {
         Some((kind, number, field))
     }
 
-    /// What to do about a provider that the import cannot take over.
+    /// Returns advice for the operator if this type cannot be imported.
     pub(super) fn unsupported_reason(self) -> Option<&'static str> {
         match self {
             Self::OAuth | Self::Social => Some(
@@ -109,7 +106,7 @@ impl Pac4jClientKind {
         }
     }
 
-    /// The name of a provider without `client-name`.
+    /// Returns the name for a client without `client-name`.
     pub(super) fn default_name(self, number: usize) -> String {
         match self {
             Self::GitHub => "github".to_owned(),
@@ -121,7 +118,7 @@ impl Pac4jClientKind {
         }
     }
 
-    /// What names the person in Apereo CAS if no property says it.
+    /// Returns the attribute that identifies the user in Apereo CAS by default.
     pub(super) fn default_user_attribute(self) -> &'static str {
         match self {
             Self::Saml => "NameID",
@@ -131,7 +128,7 @@ impl Pac4jClientKind {
         }
     }
 
-    /// What stands before each user name with `typed-id-used`: the Java class of the profile.
+    /// Returns the prefix that `typed-id-used` adds to user names: the Java class of the profile.
     pub(super) fn typed_prefix(self) -> String {
         let class = match self {
             Self::Azure => "oidc.profile.azuread.AzureAd",
@@ -148,7 +145,8 @@ impl Pac4jClientKind {
     }
 }
 
-/// The providers that Apereo CAS uses, each with its number. The properties of the others are reported.
+/// Returns the clients that Apereo CAS uses, with their indexes. The properties of the others are
+/// recorded as not needed.
 pub(super) fn select_active(
     groups: BTreeMap<(Pac4jClientKind, usize), PropertyGroup>,
     outcomes: &mut [PropertyOutcome],
@@ -160,7 +158,7 @@ pub(super) fn select_active(
         let takes_precedence = |(other, index, group): &(Pac4jClientKind, usize, PropertyGroup)| {
             is_oidc(kind) && is_oidc(*other) && *index == number && group.has("id")
         };
-        // A field that is not there may be in the file of a profile, but an empty one is meant.
+        // A missing field may be set in a profile's file, but an empty one is deliberate.
         let needed = ["id", "loginurl", "keystorepath"];
         let reason = if group.is_false("enabled") {
             "the IdP is disabled"

@@ -1,7 +1,8 @@
-//! `cas.authn.pac4j.*`: makes a table `[[authn.upstream]]` from the properties of each provider.
+//! Imports each provider in `cas.authn.pac4j.*` as an `[[authn.upstream]]` table.
 //!
-//! What the provider and the applications know stays: name, return address, entity id, key and user names. A table that
-//! lacks something, above all the word on who its people are, is written as a comment. No secret is copied.
+//! Everything that the IdP or the services depend on is preserved: name, callback URL, entity id,
+//! key and user names. An incomplete table is written as a comment, most often because the operator
+//! must choose how its users map to accounts. Secrets are never copied.
 
 mod kinds;
 mod oidc;
@@ -22,11 +23,9 @@ use castor_url::Url;
 use kinds::Pac4jClientKind;
 use user_mapping::UserMapping;
 
-/// The key that these tables belong to.
 pub(super) const SETTING: &str = "authn.upstream";
 const PREFIX: &str = "cas.authn.pac4j.";
 
-/// The largest difference between clocks that Castor allows.
 const MAX_CLOCK_SKEW_MS: u64 = 300_000;
 
 const NO_EQUIVALENT_NOTE: &str = "has no equivalent: see docs/operating/upstream.md";
@@ -53,34 +52,33 @@ const COMMON_RULES: FieldRules = &[
     ),
 ];
 
-/// What the providers of a file become.
 #[derive(Debug, Default)]
 pub(super) struct ImportedIdps {
     /// The tables that are complete.
     pub(super) tables: Vec<Value>,
-    /// The others as text, with the reason.
+    /// The incomplete tables, as TOML text preceded by the reason.
     pub(super) incomplete: Vec<String>,
-    /// Decisions that no single property of the file stands for.
+    /// Decisions about a whole IdP rather than one property.
     pub(super) decisions: Vec<PropertyOutcome>,
     /// Commands that the operator has to run.
     pub(super) commands: Vec<String>,
 }
 
-/// A provider while it is read.
+/// An IdP whose properties are being converted.
 struct IdpDraft {
     kind: Pac4jClientKind,
     name: String,
     group: PropertyGroup,
     table: Table,
-    /// Lines for the operator to choose from, if the table is a comment.
+    /// Alternatives for the operator, appended to a table that is commented out.
     choices: Vec<String>,
-    /// The same as sentences for the report.
+    /// The same alternatives as sentences for the report.
     choices_summary: String,
     decisions: Vec<String>,
     commands: Vec<String>,
 }
 
-/// The providers of a file. The result for each property goes into `outcomes`.
+/// Converts all IdPs, and records the result for each property in `outcomes`.
 pub(super) fn import(
     properties: &[Property],
     placeholders: &Placeholders<'_>,
@@ -123,7 +121,8 @@ pub(super) fn import(
     imported
 }
 
-/// A table as the manual writes it. With dotted keys, a line that is added at its end belongs to it.
+/// Renders a table in the style of the manual. It uses dotted keys rather than subtables, so that a
+/// line appended by the operator still belongs to the table.
 pub(super) fn render_table(table: &Table) -> String {
     let mut entries: Vec<(&String, &Value)> = table.iter().collect();
     let is_protocol = |key: &str| ["oidc", "github", "saml", "cas"].contains(&key);
@@ -142,11 +141,11 @@ pub(super) fn render_table(table: &Table) -> String {
     text
 }
 
-/// Why Castor refuses these tables.
+/// Returns the loader's error for these tables, if any.
 fn validation_error(tables: Vec<Value>) -> Option<String> {
     let parsed = UpstreamConfigs::from_toml(&Value::Array(tables), "".as_ref());
     let message = parsed.err()?.0.unwrap_or_default();
-    // The report names the provider itself.
+    // Strip the provider's name, which the report already shows.
     let rest = message.strip_prefix("provider \"");
     let rest = rest.and_then(|rest| rest.split_once("\": "));
     Some(
@@ -172,7 +171,7 @@ impl IdpDraft {
         provider
     }
 
-    /// Sets a key, such as `oidc.issuer`, as the result of those of these fields that have a value.
+    /// Sets a key such as `oidc.issuer`, and marks the non-empty `fields` as mapped to it.
     fn set(&mut self, key: &str, value: impl Into<Value>, fields: &[&str]) {
         let value = value.into();
         for field in fields {
@@ -198,7 +197,6 @@ impl IdpDraft {
         }
     }
 
-    /// Asks the operator to look at what has become of a field.
     fn flag_for_review(&mut self, field: &str, reason: impl Into<String>) {
         let status = ImportStatus::NeedsReview(vec![(SETTING, self.name.clone().into())]);
         self.group.record(field, status, reason);
@@ -208,7 +206,7 @@ impl IdpDraft {
         self.group.blockers.push(reason.into());
     }
 
-    /// The path of a file of this provider.
+    /// Returns a path under `/etc/castor` that is named after this IdP.
     fn file_path(&self, suffix: &str) -> String {
         let sanitize = |c: char| match c.is_alphanumeric() || "-_.".contains(c) {
             true => c,
@@ -218,7 +216,8 @@ impl IdpDraft {
         format!("/etc/castor/{name}{suffix}")
     }
 
-    /// The value of a field that is an address of the provider. One with a password is not shown.
+    /// Returns the value of a URL field. A URL with credentials is rejected, so that it is never
+    /// printed.
     fn url_field(&mut self, field: &str) -> Option<String> {
         let url = self.group.value(field)?;
         // Not `user_info`: the password may contain a character that ends the authority.
@@ -240,7 +239,8 @@ impl IdpDraft {
     }
 
     fn read(&mut self, public_url: Option<&str>) {
-        // A switch that cannot be read may be off.
+        // Reading the flag blocks the import if it is unreadable, because the IdP might be
+        // disabled.
         self.group.value("enabled");
         self.copy_field("displayname", "title");
         for field in ["autoredirecttype", "autoredirect"] {
@@ -266,7 +266,7 @@ impl IdpDraft {
         }
     }
 
-    /// Keeps the address to which the provider sends people back, if Castor serves it.
+    /// Preserves the callback URL, if Castor can serve it.
     fn read_callback_url(&mut self, login_url: &str) {
         const FIELDS: [&str; 2] = ["callbackurl", "callbackurltype"];
         let name = self.name.replace(' ', "%20");
@@ -304,7 +304,6 @@ impl IdpDraft {
         }
     }
 
-    /// Takes over the difference that clocks may have.
     fn read_clock_skew(&mut self, field: &str) {
         let Some(value) = self.group.value(field) else {
             return;
@@ -324,7 +323,7 @@ impl IdpDraft {
         }
     }
 
-    /// Takes over a list of `theirs->ours`.
+    /// Converts a list of `remote->local` attribute mappings.
     fn read_attributes(&mut self, prefix: &str) {
         let mut mappings = Table::new();
         for field in self.group.names_with_prefix(prefix) {
@@ -373,7 +372,8 @@ impl IdpDraft {
         }
     }
 
-    /// Adds its table, or its text if it lacks something, and reports its properties.
+    /// Adds the table to `imported`, as text if it is incomplete, and records the results of its
+    /// properties.
     fn finish(mut self, imported: &mut ImportedIdps, outcomes: &mut [PropertyOutcome]) {
         let mut tables = imported.tables.clone();
         tables.push(user_mapping::with_dummy_user_mapping(&self.table).into());

@@ -1,4 +1,4 @@
-//! The keys of a provider of OpenID Connect, and of GitHub.
+//! Converts the properties of OpenID Connect providers and of GitHub.
 
 use toml::{Table, Value};
 
@@ -187,7 +187,8 @@ impl IdpDraft {
         }
     }
 
-    /// The issuer of Entra ID has the tenant's id, also where its domain leads to the discovery document.
+    /// An Entra ID issuer always contains the tenant id, even if discovery works with the tenant's
+    /// domain.
     fn read_tenant(&mut self, tenant: &str, field: &str, was_v2: bool) {
         let is_id = tenant.len() == 36 && tenant.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
         let id = match is_id {
@@ -253,7 +254,7 @@ impl IdpDraft {
             let entry = Table::from_iter([(name, Value::String(value))]);
             match validation_error(vec![probe_table(entry.clone())]) {
                 Some(note) => {
-                    // Without max_age, an old sign-in at the provider counts.
+                    // Without `max_age`, an old login at the provider would be accepted.
                     let security = field.contains("maxage");
                     let status = ImportStatus::NotSupported { security };
                     self.group
@@ -272,14 +273,14 @@ impl IdpDraft {
     }
 }
 
-/// What follows `custom-params` in the name of a property, as written.
+/// Returns the part of a property name after `custom-params`, in its original case.
 fn parameter_name(property: &str) -> Option<String> {
     let start = property.to_ascii_lowercase().find("params")? + "params".len();
     let name = property.get(start..)?.trim_matches(['.', '[', ']']);
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// A table in which only these parameters can be wrong.
+/// Builds an otherwise valid table, in order to validate `parameters` alone.
 fn probe_table(parameters: Table) -> Value {
     let oidc = ["issuer", "client_id", "client_secret_file"];
     let mut oidc = Table::from_iter(oidc.map(|key| (key.to_owned(), "https://localhost".into())));

@@ -1,14 +1,15 @@
-//! The keys of a provider of SAML 2, and the commands that take Castor's key out of Java's key store.
+//! Converts the properties of SAML 2 IdPs, and generates the commands that export the SP key from a
+//! Java keystore.
 
 use super::super::convert::ImportStatus;
 use super::super::group::{FALSE_VALUES, FieldRule, FieldRules};
 use super::super::values;
 use super::IdpDraft;
 
-/// The entity id of every Apereo CAS that has not set one.
+/// The default of Apereo CAS.
 const DEFAULT_ENTITY_ID: &str = "https://apereo.org/cas/samlsp";
 
-/// For how long a sign-in at the provider counts in Apereo CAS by default.
+/// How old a login at the IdP may be by default in Apereo CAS.
 const DEFAULT_AUTHN_LIFETIME_MS: u64 = 3_600_000;
 
 const RULES: FieldRules = &[
@@ -191,17 +192,19 @@ impl IdpDraft {
     }
 }
 
-/// The path in a location of Spring, if it is a whole one.
+/// Returns the path in a Spring resource location, if it is absolute.
 fn absolute_path(location: &str) -> Option<String> {
     let path = location.strip_prefix("file:").unwrap_or(location);
     let normalize = || format!("/{}", path.trim_start_matches('/'));
     path.starts_with('/').then(normalize)
 }
 
-/// Commands for bash that ask for both passwords, and write key and certificate into `file`.
+/// Returns bash commands that prompt for both passwords and write the key and certificate to
+/// `file`.
 ///
-/// Apereo CAS makes stores whose key has a password of its own. In a JKS, keytool reads such a key by its alias. In a PKCS 12
-/// only OpenSSL reads it, and then fails at the certificate, which has the store's password.
+/// In keystores created by Apereo CAS, the key has its own password. From a JKS file, keytool can
+/// export such a key by alias. From a PKCS #12 file only OpenSSL can, and it then fails on the
+/// certificate, which uses the store password.
 fn key_export_script(store: &str, alias: Option<&str>, file: &str) -> String {
     let shell_quote = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let alias = alias.map_or_else(

@@ -1,7 +1,8 @@
-//! Who the people of a provider are: the attribute that names them, and whether they have an account here.
+//! Decides which attribute identifies the users of an IdP, and whether they have local accounts.
 //!
-//! Apereo CAS looks for no account, so every provider can name every person there. The import never grants that. It writes
-//! `account = "none"` where no names can meet, and leaves all other cases to the operator.
+//! Apereo CAS does not look for a local account, so any IdP can assert any user name. The importer
+//! never grants that. It writes `account = "none"` where names cannot collide, and leaves all other
+//! cases to the operator.
 
 use serde::Deserialize as _;
 use toml::{Table, Value};
@@ -14,11 +15,11 @@ use super::kinds::Pac4jClientKind;
 use super::{IdpDraft, PREFIX, SETTING};
 use castor_config::upstream::UpstreamConfig;
 
-/// The field that names the person, in version 6 and in version 7.
+/// The field that selects the user name attribute, in versions 6 and 7.
 const PRINCIPAL_FIELDS: [&str; 2] = ["principalattributeid", "principalidattribute"];
 const TYPED_ID_FIELD: &str = "typedidused";
 
-/// What is below `cas.authn` without being a source of accounts.
+/// Sections of `cas.authn` that are not account sources.
 const NON_ACCOUNT_SECTIONS: [&str; 13] = [
     "adaptive",
     "attributerepository",
@@ -35,7 +36,7 @@ const NON_ACCOUNT_SECTIONS: [&str; 13] = [
     "wsfedidp",
 ];
 
-/// What the whole file says about the names of people.
+/// The file-wide facts that determine how external identities map to user names.
 pub(super) struct UserMapping {
     /// The properties for all providers.
     core: PropertyGroup,
@@ -66,7 +67,7 @@ impl UserMapping {
         }
     }
 
-    /// Sets `user` and `account`, or says what the operator has to choose from.
+    /// Sets `user` and `account`, or lists the choices for the operator.
     pub(super) fn apply(&mut self, provider: &mut IdpDraft) {
         let is_email = self.read_user(provider);
         let is_typed =
@@ -99,7 +100,8 @@ impl UserMapping {
             let lines = ["Your domains:", "  domains = [\"example.edu\"]"];
             provider.choices.extend(lines.map(str::to_owned));
         }
-        // The domain in a mail address keeps the names of two providers apart.
+        // Email addresses need no prefix, because the domain keeps the names of different IdPs
+        // apart.
         let prefix = Some(prefix).filter(|_| is_typed || !is_email);
         if !is_collision_free {
             return offer_account_choices(provider, prefix.as_deref());
@@ -110,10 +112,11 @@ impl UserMapping {
         }
     }
 
-    /// Sets `user`, and returns whether that is a mail address.
+    /// Sets `user`, and returns whether it is an email address.
     fn read_user(&mut self, provider: &mut IdpDraft) -> bool {
         let [old, new] = PRINCIPAL_FIELDS;
-        // In version 6, a SAML provider has the new name, too, and the old one for all providers wins over it.
+        // In version 6, SAML clients also have a field with the new name, but the global field with
+        // the old name takes precedence.
         let fields: &[&str] = match provider.kind == Pac4jClientKind::Saml && self.core.has(old) {
             true => &[old],
             false => &[old, new],
@@ -129,7 +132,7 @@ impl UserMapping {
         };
         let (field, local) =
             configured.unwrap_or_else(|| ("", provider.kind.default_user_attribute().to_owned()));
-        // Apereo CAS renames attributes first, and Castor afterwards.
+        // Apereo CAS renames attributes before it picks the user name, and Castor afterward.
         let renamed = provider.table.get("attributes").and_then(Value::as_table);
         let mut renamed = renamed.into_iter().flatten();
         let remote = renamed.find(|(_, name)| name.as_str() == Some(local.as_str()));
@@ -152,7 +155,7 @@ impl UserMapping {
             || (remote == "NameID" && is_email_format)
     }
 
-    /// Puts the results for the properties of all providers into `outcomes`.
+    /// Records the results for the global properties.
     pub(super) fn write_outcomes(self, outcomes: &mut [PropertyOutcome]) {
         let fallback = (
             ImportStatus::NotNeeded,
@@ -162,7 +165,8 @@ impl UserMapping {
     }
 }
 
-/// Leaves it to the operator who the people of a provider are. `prefix` is the one with which their names stay.
+/// Blocks the import until the operator chooses an account mapping. `prefix` is the one that
+/// preserves existing user names.
 fn offer_account_choices(provider: &mut IdpDraft, prefix: Option<&str>) {
     const NONE: &str = "account = \"none\"";
     let new_prefix = format!("{}:", provider.name.to_lowercase().replace(' ', "-"));
@@ -198,7 +202,8 @@ fn offer_account_choices(provider: &mut IdpDraft, prefix: Option<&str>) {
     provider.add_blocker("choose how its users map to accounts");
 }
 
-/// The table with rules for names that are right in any case, so that Castor finds its other mistakes.
+/// Returns a copy with a user mapping that is always valid, so that validation reveals the table's
+/// other errors.
 pub(super) fn with_dummy_user_mapping(table: &Table) -> Table {
     let mut table = table.clone();
     table.remove("prefix");
@@ -209,14 +214,13 @@ pub(super) fn with_dummy_user_mapping(table: &Table) -> Table {
     table
 }
 
-/// Whether Castor takes this attribute for a mail address.
 fn is_email_attribute(attribute: &str) -> bool {
     let table = Table::from_iter(["name", "user"].map(|key| (key.to_owned(), attribute.into())));
     let parsed = UpstreamConfig::deserialize(Value::Table(with_dummy_user_mapping(&table)));
     parsed.is_ok_and(|entry| entry.identifies_by_email())
 }
 
-/// Whether people may sign in to Apereo CAS without a provider.
+/// Returns whether users can log in to Apereo CAS without an external IdP.
 fn has_local_accounts(properties: &[Property]) -> bool {
     let disables_static_users = |entry: &Property| {
         entry.canonical() == "cas.authn.accept.enabled" && entry.value.trim() == "false"

@@ -1,6 +1,8 @@
-//! Judges the metadata of the identity provider by the rules that InCommon, SWAMID, the UK federation and eduGAIN publish.
+//! Checks the IdP metadata against the published rules of InCommon, SWAMID, the UK federation and
+//! eduGAIN.
 //!
-//! What a federation refuses is wrong. What one only recommends, or leaves to its members, is advice.
+//! Anything that a federation rejects is an error. Anything that it only recommends, or leaves to
+//! its members, is advice.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +17,12 @@ use super::report::MetadataCheck;
 use crate::doctor::probe::PageProbe;
 
 const MAX_ENTITY_ID_CHARS: usize = 256;
-/// The length of an RSA key that SWAMID recommends. Castor reads none that is shorter than federations allow.
+/// Recommended by SWAMID. Keys below the federations' minimum already fail to load.
 const RECOMMENDED_RSA_BITS: usize = 4_096;
 /// A new key needs weeks to reach all services of a federation.
 const EXPIRY_MARGIN: SignedDuration = SignedDuration::from_hours(60 * 24);
 
-/// The texts and pages of `mdui:UIInfo`: element, setting, example.
+/// The element, setting and example value for each text and URL in `mdui:UIInfo`.
 const UI_INFO_FIELDS: [(&str, &str, &str); 4] = [
     ("DisplayName", "federation.name", "'Example University'"),
     (
@@ -53,7 +55,8 @@ const LOGO_EXAMPLE: &str =
 const SECURITY_CONTACT_EXAMPLE: &str = "'Security team <cert@example.org>'";
 const NEW_KEY_REMEDY: &str = "Run `castor saml keys init --bits 4096`, and activate the new key when the federation has published it.";
 
-/// Points 1 to 15. Definitions release attributes to the categories in `released`.
+/// Runs checks 1 to 15. `released` lists the entity categories whose attributes some definition
+/// releases.
 pub(super) fn run_all(
     entity: &IdpEntity,
     released: &[String],
@@ -277,7 +280,7 @@ fn check_contacts(entity: &IdpEntity) -> MetadataCheck {
     check.with_caveat("whether anyone reads this mailbox")
 }
 
-/// The one contact of a type, if it is right.
+/// Returns the single valid contact of a type, or records an error.
 fn require_contact<'a>(
     check: &mut MetadataCheck,
     entity: &'a IdpEntity,
@@ -476,7 +479,7 @@ pub(super) fn check_keys(entity: &IdpEntity, now: Timestamp) -> MetadataCheck {
     check
 }
 
-/// The id of a key in `castor saml list`.
+/// Returns the id that `castor saml list` shows for a key.
 pub(super) fn key_id(certificate: &Certificate) -> String {
     certificate.fingerprint().chars().take(16).collect()
 }

@@ -1,6 +1,7 @@
-//! Compares the metadata of the identity provider with the copy that a federation publishes. Services believe the copy.
+//! Compares the IdP metadata with the copy that a federation publishes, which is what SPs rely on.
 //!
-//! What lets sign-ins fail, or trusts a key that is gone, is wrong. Other differences are advice.
+//! A difference is an error if it breaks logins or leaves a removed key trusted. Other differences
+//! are advice.
 
 use castor_saml::address::is_same_url;
 use castor_saml::binding::REDIRECT;
@@ -14,16 +15,16 @@ use castor_api::federation::FederationCopy;
 
 const RESUBMIT_REMEDY: &str = "Send the federation the output of `castor saml metadata show`.";
 
-/// What it means that a federation does not have the identity provider.
+/// How to report that a federation's metadata does not contain the IdP.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MissingCopySeverity {
-    /// It should.
+    /// The IdP should already be registered.
     Error,
-    /// The operator may be about to send the metadata.
+    /// The operator may not have submitted the metadata yet.
     Advice,
 }
 
-/// Point 16.
+/// Check 16.
 pub(super) fn check_copies(
     own: &IdpEntity,
     copies: &[FederationCopy],
@@ -187,7 +188,7 @@ fn compare_endpoints(check: &mut MetadataCheck, name: &str, pair: EntityPair<'_>
     }
 }
 
-/// Castor also answers without its prefix, where a Shibboleth identity provider has its paths.
+/// Castor also serves its SAML endpoints without the path prefix, where Shibboleth has them.
 fn is_equivalent_url(copied: &str, own: &str) -> bool {
     let without_prefix = || {
         let (origin, _) = own.match_indices('/').nth(2)?;

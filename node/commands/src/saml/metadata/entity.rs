@@ -1,4 +1,4 @@
-//! Finds the parts of the metadata of an identity provider: of our own, and of a federation's copy. Judges nothing.
+//! Accessors for IdP metadata, used for both Castor's own document and a federation's copy.
 
 use castor_saml::metadata::{ENTITY_ATTRIBUTES, METADATA, REFEDS, SCOPE, SECURITY_CONTACT, UI};
 use castor_saml::namespace::{ASSERTION, SIGNATURE};
@@ -9,7 +9,6 @@ const ROLE: &str = "IDPSSODescriptor";
 /// An `EntityDescriptor` with the role of an identity provider.
 pub(super) struct IdpEntity(Element);
 
-/// An address at which the identity provider takes messages.
 pub(super) struct IdpEndpoint<'a> {
     /// The name of its element, such as `SingleSignOnService`.
     pub(super) service: &'a str,
@@ -35,7 +34,6 @@ impl IdpEntity {
         self.roles().find_map(|role| role.attribute("errorURL"))
     }
 
-    /// Whether it says when it ends.
     pub(super) fn has_valid_until(&self) -> bool {
         let mut parts = self.roles().chain([&self.0]);
         parts.any(|part| part.attribute("validUntil").is_some())
@@ -48,7 +46,7 @@ impl IdpEntity {
             .collect()
     }
 
-    /// The elements of `mdui:UIInfo` with this name.
+    /// Returns the children of `mdui:UIInfo` with this name.
     pub(super) fn ui_info(&self, name: &'static str) -> Vec<&Element> {
         let infos = self
             .extensions()
@@ -56,7 +54,7 @@ impl IdpEntity {
         infos.flat_map(|info| info.children(UI, name)).collect()
     }
 
-    /// The elements of `Organization` with this name.
+    /// Returns the children of `Organization` with this name.
     pub(super) fn organization(&self, name: &'static str) -> Vec<&Element> {
         let elements = self.0.children(METADATA, "Organization");
         elements
@@ -64,7 +62,7 @@ impl IdpEntity {
             .collect()
     }
 
-    /// The contacts of a type, which may also be `security`.
+    /// Returns the contacts of a type, including the REFEDS type `security`.
     pub(super) fn contacts(&self, kind: &str) -> Vec<&Element> {
         let has_type = |contact: &&Element| match contact.attribute("contactType") {
             Some("other") => {
@@ -77,7 +75,7 @@ impl IdpEntity {
         contacts.filter(has_type).collect()
     }
 
-    /// The values of an entity attribute.
+    /// Returns the values of an entity attribute.
     pub(super) fn attribute_values(&self, name: &str) -> Vec<&str> {
         let lists = self.extensions();
         let lists =
@@ -88,7 +86,8 @@ impl IdpEntity {
         values.map(element_text).collect()
     }
 
-    /// For each `KeyDescriptor` that serves this `use`, its certificates in base64. Castor writes the key that signs first.
+    /// Returns the base64 certificates of each `KeyDescriptor` with this `use`. Castor lists the
+    /// active signing key first.
     pub(super) fn keys(&self, usage: &str) -> Vec<Vec<&str>> {
         let keys = self
             .roles()
@@ -100,7 +99,7 @@ impl IdpEntity {
         keys.map(certificates).collect()
     }
 
-    /// The addresses of sign-in, sign-out, artifacts and attribute queries.
+    /// Returns the endpoints for SSO, logout, artifact resolution and attribute queries.
     pub(super) fn endpoints(&self) -> Vec<IdpEndpoint<'_>> {
         let authorities = self.0.children(METADATA, "AttributeAuthorityDescriptor");
         let parts = self.roles().chain(authorities).flat_map(Element::elements);
@@ -124,12 +123,11 @@ impl IdpEntity {
     }
 }
 
-/// The text of an element.
 pub(super) fn element_text(element: &Element) -> &str {
     element.text().unwrap_or_default().trim()
 }
 
-/// The text of a part of a contact; empty if there is none.
+/// Returns the text of a contact's child element, or an empty string.
 pub(super) fn contact_field<'a>(contact: &'a Element, name: &'static str) -> &'a str {
     contact
         .children(METADATA, name)

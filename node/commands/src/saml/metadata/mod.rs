@@ -1,13 +1,15 @@
-//! `castor saml metadata show|check`: the metadata of the identity provider, and whether federations will take it.
+//! `castor saml metadata show|check`: prints the IdP metadata, and checks it against the
+//! requirements of federations.
 //!
-//! | file | subject |
+//! | module | purpose |
 //! |---|---|
-//! | [`entity`] | finds the parts of a document |
-//! | [`checks`] | judges the document |
-//! | [`copy`] | compares it with the copy of a federation |
-//! | [`report`] | shows what was found |
+//! | [`entity`] | gives access to the parts of a metadata document |
+//! | [`checks`] | checks the document |
+//! | [`copy`] | compares it with a federation's copy |
+//! | [`report`] | renders the results |
 //!
-//! The check reads the document that the node publishes, and not the settings. It changes nothing.
+//! The check reads the document that the node publishes rather than the settings, and changes
+//! nothing.
 
 mod checks;
 mod copy;
@@ -42,9 +44,10 @@ use report::MetadataCheck;
 
 const METADATA_PATH: &str = "/admin/v1/saml/metadata";
 const COPIES_PATH: &str = "/admin/v1/saml/metadata/copies";
-/// Longer than the node waits for the file of a federation.
+/// Longer than the node's own timeout for downloading federation metadata.
 const COPY_TIMEOUT: Duration = Duration::from_secs(360);
-/// How long `castor doctor` waits for the metadata, and for the copies. It promises to end within 10 s.
+/// The timeouts for the metadata and for the copies in `castor doctor`, which must finish within 10
+/// s.
 const DOCTOR_TIMEOUTS: [Duration; 2] = [Duration::from_millis(800), Duration::from_secs(2)];
 
 #[derive(Debug, Subcommand)]
@@ -124,7 +127,7 @@ fn check(args: &CheckMetadataArgs) -> CommandResult {
     }
 }
 
-/// The points that can go wrong while nobody touches `[federation]`, for `castor doctor`.
+/// Runs the checks that can start to fail without any change to `[federation]`.
 pub(crate) fn doctor_checks(client: &AdminClient) -> Vec<(&'static str, CheckOutcome)> {
     let [metadata_timeout, copy_timeout] = DOCTOR_TIMEOUTS;
     let run_checks = || {
@@ -162,7 +165,7 @@ fn fetch_copies(
     Ok(parse_response::<FederationCopies>(&response)?.copies)
 }
 
-/// The copy at a place that the operator has named.
+/// Loads the copy from the file or URL given with `--copy`.
 fn load_copy(
     client: &AdminClient,
     (location, certificate): (&str, Option<&Path>),

@@ -1,4 +1,4 @@
-//! What the check of the metadata has found at each point, for people, for programs and for `castor doctor`.
+//! The results of the metadata checks, rendered as text, as JSON or for `castor doctor`.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use crate::table::sanitize;
 use castor_api::doctor::{CheckOutcome, finding};
 use castor_util::formatting::pluralize;
 
-/// One point of the check. Its number never changes its meaning.
+/// The result of one check. The numbers are stable across releases.
 #[derive(Debug)]
 pub(super) struct MetadataCheck {
     number: u8,
@@ -14,7 +14,7 @@ pub(super) struct MetadataCheck {
     findings: Vec<MetadataFinding>,
     /// What cannot be tested from here.
     not_tested: Option<String>,
-    /// Whether that is the main part, so that the point cannot be called good.
+    /// Whether the untested part is essential, so that the check cannot pass.
     is_inconclusive: bool,
 }
 
@@ -52,13 +52,13 @@ impl MetadataCheck {
         });
     }
 
-    /// The point was tested, except for this.
+    /// Notes an aspect that the check could not test.
     pub(super) fn with_caveat(mut self, caveat: impl Into<String>) -> Self {
         self.not_tested = Some(caveat.into());
         self
     }
 
-    /// The point could not be tested.
+    /// Marks the whole check as untested.
     pub(super) fn inconclusive(mut self, reason: impl Into<String>) -> Self {
         self.is_inconclusive = true;
         self.with_caveat(reason)
@@ -68,7 +68,7 @@ impl MetadataCheck {
         self.findings.iter().any(|item| item.is_error)
     }
 
-    /// What is wrong, as findings with this code. Advice is left out.
+    /// Converts the errors to doctor findings with this code. Advice is dropped.
     pub(super) fn into_outcome(self, code: &'static str) -> CheckOutcome {
         let errors = self.findings.into_iter().filter(|item| item.is_error);
         let findings = errors.map(|item| finding(code, item.message, item.remedy));

@@ -1,4 +1,5 @@
-//! Each point finds what is spoiled in metadata that is otherwise complete, and no other point does.
+//! Plants one defect at a time in complete metadata, and asserts that only the responsible check
+//! reports it.
 
 use castor_saml::binding::{POST, REDIRECT};
 use castor_saml::metadata::{
@@ -84,7 +85,7 @@ fn page_probe(status: u16, problem: Option<&str>) -> PageProbe {
     }
 }
 
-/// Number and result of each point with a finding.
+/// Lists the number and result of each check that has a finding.
 fn summarize(results: &[MetadataCheck]) -> String {
     let json = report::render_json("", results);
     let results = json["points"].as_array().unwrap().iter();

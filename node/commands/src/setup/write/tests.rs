@@ -1,4 +1,5 @@
-//! What a plan becomes: files that nodes accept, kept over runs, and shown alike in the documents.
+//! Tests that the generated files are valid, survive later runs, and match the examples in the
+//! manual.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -43,7 +44,7 @@ impl SetupFixture {
         self.dir.path().join("cluster")
     }
 
-    /// Everything below the folder but archives.
+    /// Reads all files in the setup directory except the archives.
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
         let mut folders = vec![self.folder()];
@@ -156,7 +157,7 @@ fn lost_keyring_or_ca_is_detected() {
     setup.write(PLAN_TEMPLATE).unwrap();
     let ca_dir = setup.folder().join("authority");
     let remove = |name: &str| std::fs::remove_file(ca_dir.join(name)).unwrap();
-    // The nodes have the old one.
+    // The nodes still have the old key ring, so a new one must not be generated.
     let ring = std::fs::read(ca_dir.join("keyring")).unwrap();
     remove("keyring");
     let message = setup.write(PLAN_TEMPLATE).unwrap_err().to_string();
@@ -171,7 +172,7 @@ fn lost_keyring_or_ca_is_detected() {
     assert_eq!(issued.count(), 3, "{created:?}");
 }
 
-/// Somebody may have had a key signed by another authority.
+/// The operator may have had the key certified by another CA.
 #[test]
 fn renewal_keeps_private_keys() {
     let setup = SetupFixture::new();
@@ -232,7 +233,7 @@ fn password_option_is_rejected_when_users_file_exists() {
     assert!(message.contains("castor password hash"), "{message}");
 }
 
-/// Otherwise nobody would ever see the password that was made.
+/// Otherwise the generated password would never be shown.
 #[test]
 fn failed_run_creates_no_users_file() {
     let setup = SetupFixture::new();
@@ -288,7 +289,7 @@ fn generated_definition_matches_only_its_service() {
     }
 }
 
-/// A key in the file of a node keeps the cluster from setting it.
+/// A setting in a node's file would override the cluster-wide value.
 #[test]
 fn node_config_omits_default_values() {
     let plan = PLAN_TEMPLATE.replace("monitoring = [\"10.0.0.20\"]", "");
@@ -317,7 +318,6 @@ fn node_config_omits_default_values() {
     assert!(count > 8, "{text}");
 }
 
-/// The section about two sites has a plan that gives each node its zone and both proxies.
 #[test]
 fn documented_two_site_plan_is_valid() {
     let page = include_str!("../../../../../docs/concepts/availability.md");
@@ -341,13 +341,12 @@ fn documented_two_site_plan_is_valid() {
     assert!(render("cas3").contains("trusted_proxies = [\"10.0.0.10\", \"10.1.0.10\"]\n"));
 }
 
-/// The block that `page` shows after `opening`.
+/// Returns the code block that starts with `opening`.
 fn code_block<'a>(page: &'a str, opening: &str) -> &'a str {
     let block = page.split(opening).nth(1).unwrap();
     block.split("```").next().unwrap()
 }
 
-/// The pages show what the plan that is printed comes to.
 #[test]
 fn documented_configs_match_generated_ones() {
     let plan = SetupFixture::new().plan(PLAN_TEMPLATE);
@@ -372,12 +371,12 @@ fn documented_configs_match_generated_ones() {
     assert_eq!(code_block(first, "```toml\n"), PLAN_TEMPLATE);
 }
 
-/// Somebody connected a directory on the nodes, and then adds a fourth one.
+/// The operator configures a directory on the running nodes, and then adds a fourth node.
 #[test]
 fn added_node_gets_exported_configuration() {
     let setup = SetupFixture::new();
     setup.write(PLAN_TEMPLATE).unwrap();
-    // The host of cas1, as `install` left it and somebody changed it.
+    // Simulate the host of cas1 after `install` and some manual edits.
     let host = setup.unpack("cas1");
     for name in [
         "install",
@@ -446,7 +445,7 @@ fn added_node_gets_exported_configuration() {
     assert_eq!(read("files").matches("services/").count(), 1);
     assert!(read("pki/keyring").ends_with("# rotated\n"));
 
-    // A node of another cluster gives nothing.
+    // An export from another cluster is rejected.
     let other = SetupFixture::new();
     other.write(PLAN_TEMPLATE).unwrap();
     let writer = SetupWriter {

@@ -1,4 +1,4 @@
-//! PSKC files as makers write them, encrypted by another program.
+//! Tests with vendor-style PSKC files that were encrypted by an independent implementation.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn encrypted_xml(method: &str, value: &str) -> String {
     )
 }
 
-/// A file with one token, after what opens it.
+/// Builds a file with `key_info` followed by one token.
 fn container(key_info: &str, kind: &str, secret: &str, parameters: &str) -> String {
     format!(
         "\u{feff}<?xml version=\"1.0\" encoding=\"UTF-16\"?>\n<!-- order 7 -->\n<KeyContainer Version=\"1.0\" \
