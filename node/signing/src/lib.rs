@@ -1,7 +1,7 @@
-//! Keys that sign and verify, parsed once: RSA and EC P-256, both with SHA-256. An RSA key also decrypts.
+//! Parsed RSA and P-256 keys for signing and verifying with SHA-256. RSA keys can also decrypt.
 //!
-//! SAML and OpenID Connect share them. Nothing here opens a file or a connection or reads a clock. The cryptographic
-//! library draws the random numbers that signatures need.
+//! SAML and OpenID Connect share these types. This crate does no I/O and reads no clock. The
+//! cryptographic library supplies the randomness for signatures.
 
 pub mod pem;
 mod private_key;
@@ -10,11 +10,11 @@ mod public_key;
 pub use private_key::{PrivateKey, PrivateKeyError};
 pub use public_key::{PublicKey, PublicKeyComponents};
 
-/// What a key can be used for.
+/// The type of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyKind {
-    /// Signs and encrypts.
+    /// RSA, for signing and encryption.
     Rsa,
-    /// Signs only.
+    /// EC P-256, for signing only.
     P256,
 }

@@ -1,7 +1,8 @@
-//! Reads certificates and keys: PEM, DER, or DER in base64.
+//! Parses certificates and keys in PEM, DER, or base64-encoded DER.
 //!
-//! A damaged block is an error, so no part of a file is dropped. Text between blocks is ignored, and a block may begin in the
-//! middle of a line, as after `cat`. The contents of a block are not verified here.
+//! A malformed block is an error, so that no part of a file is silently dropped. Text between
+//! blocks is ignored, and a block may begin in the middle of a line, as it can after `cat`. The
+//! content of a block is not validated here.
 
 use std::fmt;
 
@@ -21,7 +22,7 @@ const PKCS7: &str = "PKCS7";
 /// Why certificates or a key cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// The block with this number, counted from 1.
+    /// The block with this number, counted from 1, is truncated or corrupt.
     #[error("certificate or key number {0} is truncated or damaged; copy it again, or remove it")]
     MalformedBlock(usize),
     /// There is no certificate.
@@ -30,7 +31,7 @@ pub enum PemError {
     /// There is no private key.
     #[error("holds no private key; give a PEM or DER file with one")]
     NoPrivateKey,
-    /// Nobody could type the passphrase when a node starts.
+    /// The key has a passphrase, which cannot be entered when a node starts.
     #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]
     EncryptedKey,
     /// A `.p7b` file.
@@ -46,7 +47,7 @@ pub enum PemError {
     UnsupportedCertificate(usize),
 }
 
-/// The certificates and keys of one file, in their order.
+/// The certificates and keys of one file, in order.
 pub struct PemBundle(Vec<PemBlock>);
 
 struct PemBlock {
@@ -85,10 +86,11 @@ impl PemBundle {
         }
     }
 
-    /// Reads one DER value, or several in a row.
+    /// Parses one or more concatenated DER values.
     ///
     /// # Errors
-    /// As [`Self::parse`].
+    ///
+    /// As for [`Self::parse`].
     pub fn from_der(mut bytes: &[u8]) -> Result<Self, PemError> {
         let mut blocks = Vec::new();
         while !bytes.is_empty() {
@@ -116,10 +118,11 @@ impl PemBundle {
         Ok(Self(blocks))
     }
 
-    /// All certificates; at least one.
+    /// Returns all certificates.
     ///
     /// # Errors
-    /// [`PemError::NoCertificate`].
+    ///
+    /// [`PemError::NoCertificate`] if there is none.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, PemError> {
         let certs = self.0.iter().filter(|block| block.label == CERTIFICATE);
         let certs: Vec<_> = certs.map(|block| block.der.to_vec().into()).collect();
@@ -137,9 +140,10 @@ impl PemBundle {
         self.0.first().map(drop).ok_or(PemError::NoCertificate)
     }
 
-    /// The first private key.
+    /// Returns the first private key.
     ///
     /// # Errors
+    ///
     /// [`PemError::NoPrivateKey`] or [`PemError::EncryptedKey`].
     pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, PemError> {
         let key = self.0.iter().find_map(|PemBlock { label, der }| {
@@ -154,14 +158,14 @@ impl PemBundle {
         key.unwrap_or(Err(PemError::NoPrivateKey))
     }
 
-    /// The first public key, as `SubjectPublicKeyInfo`.
+    /// Returns the first public key, as `SubjectPublicKeyInfo`.
     #[must_use]
     pub fn public_key(&self) -> Option<&[u8]> {
         let block = self.0.iter().find(|block| block.label == PUBLIC_KEY)?;
         Some(block.der.as_slice())
     }
 
-    /// All blocks as the strict PEM that other libraries and programs read.
+    /// Encodes all blocks as strict PEM, for other libraries and programs.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::new());
@@ -177,7 +181,8 @@ impl PemBundle {
     }
 }
 
-/// Whether a file begins as DER does and text cannot: a sequence with a long length, or one that starts with a number.
+/// Detects DER by a prefix that text cannot have: a sequence with a long-form length, or one that
+/// starts with an integer or an algorithm identifier.
 #[must_use]
 pub fn is_der(bytes: &[u8]) -> bool {
     matches!(
@@ -217,7 +222,7 @@ fn decode_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     bytes.ok().map(Zeroizing::new)
 }
 
-/// The content of the DER sequence at the beginning, and what follows it.
+/// Returns the content of the leading DER sequence, and the remaining bytes.
 fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     match bytes {
         [0x30, length @ 0..=0x7f, rest @ ..] => rest.split_at_checked(usize::from(*length)),

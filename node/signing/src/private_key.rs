@@ -1,4 +1,4 @@
-//! A private key: reading it, signing and decrypting with it, writing it as PEM text.
+//! Private keys: parsing, signing, decryption and PEM export.
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -21,13 +21,13 @@ use crate::{KeyKind, PublicKey, PublicKeyComponents};
 /// Why a private key cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrivateKeyError {
-    /// It is another text, perhaps a certificate.
+    /// The input contains no private key. It may be a certificate.
     #[error("not a private key in PEM format")]
     NoKey,
-    /// Nobody could type the passphrase when a node starts.
+    /// The key has a passphrase, which cannot be entered when a node starts.
     #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]
     Encrypted,
-    /// Another algorithm, curve, size or encoding.
+    /// The algorithm, curve, size or encoding is not supported.
     #[error("the private key is neither RSA nor EC P-256 in PKCS#8 form")]
     Unsupported,
 }
@@ -38,7 +38,8 @@ pub enum PrivateKeyError {
 pub struct PrivateKey {
     pair: SigningKeyPair,
     public: PublicKey,
-    /// The library parses and checks a key again for decrypting, which most keys never do.
+    /// Initialized lazily. The library must parse and check the key again, and most keys never
+    /// decrypt.
     decryption_key: OnceLock<Option<OaepPrivateDecryptingKey>>,
 }
 
@@ -48,13 +49,13 @@ enum SigningKeyPair {
 }
 
 impl PrivateKey {
-    /// Takes PEM text: PKCS#8, or PKCS#1 for RSA.
+    /// Parses a key in PKCS#8, or in PKCS#1 for RSA.
     ///
     /// # Errors
     ///
-    /// Texts without a key, and keys that cannot be used.
+    /// Fails if the text contains no usable key.
     pub fn from_pem(pem: &str) -> Result<Self, PrivateKeyError> {
-        // The word stands in the first line, or in the header of an older form.
+        // The word appears in the label, or in a header of the legacy format.
         if pem.contains("ENCRYPTED") {
             return Err(PrivateKeyError::Encrypted);
         }
@@ -82,13 +83,13 @@ impl PrivateKey {
             .and_then(Self::from_p256)
     }
 
-    /// A new RSA key of 2048 bits. Blocking.
+    /// Generates a 2048-bit RSA key. Blocking.
     #[must_use]
     pub fn generate_rsa() -> Option<Self> {
         Self::from_rsa(RsaKeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).ok()?)
     }
 
-    /// Takes a parsed RSA key. `None` if it has not 2048 to 8192 bits.
+    /// Wraps an RSA key. Returns `None` unless it has 2048 to 8192 bits.
     #[must_use]
     pub fn from_rsa(pair: RsaKeyPair) -> Option<Self> {
         let public = RsaPublic::from(pair.public_key());
@@ -104,7 +105,7 @@ impl PrivateKey {
         })
     }
 
-    /// Takes a parsed EC key that signs with `ECDSA_P256_SHA256_FIXED_SIGNING`, and `None` for all others.
+    /// Wraps an EC key. Returns `None` unless its algorithm is `ECDSA_P256_SHA256_FIXED_SIGNING`.
     #[must_use]
     pub fn from_p256(pair: EcdsaKeyPair) -> Option<Self> {
         if pair.algorithm() != &ECDSA_P256_SHA256_FIXED_SIGNING {
@@ -124,19 +125,19 @@ impl PrivateKey {
         })
     }
 
-    /// The kind of the key, which decides the algorithm.
+    /// Returns the key type, which determines the algorithm.
     #[must_use]
     pub fn kind(&self) -> KeyKind {
         self.public.kind()
     }
 
-    /// What others verify with.
+    /// Returns the matching public key.
     #[must_use]
     pub fn public_key(&self) -> &PublicKey {
         &self.public
     }
 
-    /// The public key as certificates have it: PKCS#1 of an RSA key, the point of an EC key.
+    /// Returns the public key as encoded in certificates: PKCS#1 for RSA, the point for EC.
     #[must_use]
     pub fn public_bytes(&self) -> &[u8] {
         match &self.pair {
@@ -145,7 +146,7 @@ impl PrivateKey {
         }
     }
 
-    /// Signs a text. An ECDSA signature is the two numbers one after the other, 64 bytes.
+    /// Signs a message. An ECDSA signature is `r` followed by `s`, 64 bytes in total.
     ///
     /// # Errors
     ///
@@ -188,13 +189,13 @@ impl PrivateKey {
         Some(secret)
     }
 
-    /// The key as PEM text (PKCS#8), which [`from_pem`](Self::from_pem) takes.
+    /// Exports the key as PKCS#8 PEM, which [`from_pem`](Self::from_pem) accepts.
+    ///
+    /// *Security*: the result is unencrypted key material.
     ///
     /// # Errors
     ///
     /// Only if the cryptographic library fails.
-    ///
-    /// *Security*: whoever has this text can sign.
     pub fn to_pem(&self) -> Result<Zeroizing<String>, Unspecified> {
         let base64 = match &self.pair {
             SigningKeyPair::Rsa(pair) => {
@@ -204,7 +205,7 @@ impl PrivateKey {
             SigningKeyPair::P256(pair) => STANDARD.encode(pair.to_pkcs8v1()?.as_ref()),
         };
         let base64 = Zeroizing::new(base64);
-        // A buffer that has to grow leaves behind a copy that is not wiped.
+        // Preallocate, because a reallocation would leave a copy that is not wiped.
         let mut pem = Zeroizing::new(String::with_capacity(base64.len() / 64 + base64.len() + 64));
         pem.push_str("-----BEGIN PRIVATE KEY-----\n");
         for (index, c) in base64.chars().enumerate() {

@@ -1,4 +1,4 @@
-//! A public key, and the numbers it consists of.
+//! Public keys and their components.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use aws_lc_rs::signature::{
 
 use crate::KeyKind;
 
-/// Sizes of an RSA modulus, in bits.
+/// The accepted sizes of an RSA modulus.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
-/// What a public key consists of, as big-endian bytes.
+/// The components of a public key, as big-endian bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PublicKeyComponents {
-    /// Without leading zeros.
+    /// An RSA key, without leading zeros.
     Rsa {
         /// `n`.
         modulus: Vec<u8>,
@@ -39,8 +39,8 @@ pub struct PublicKey {
 }
 
 impl PublicKey {
-    /// Takes a key apart from its encoding. `None` for an RSA key that has not 2048 to 8192 bits, and for numbers that
-    /// are no key.
+    /// Creates a key from its components. Returns `None` if they are invalid, or an RSA key is
+    /// outside 2048 to 8192 bits.
     #[must_use]
     pub fn new(components: PublicKeyComponents) -> Option<Self> {
         let parsed = match &components {
@@ -64,7 +64,7 @@ impl PublicKey {
         })
     }
 
-    /// The kind of the key, which decides the algorithm.
+    /// Returns the key type, which determines the algorithm.
     #[must_use]
     pub fn kind(&self) -> KeyKind {
         match self.components {
@@ -73,14 +73,13 @@ impl PublicKey {
         }
     }
 
-    /// What the key consists of.
+    /// Returns the components of the key.
     #[must_use]
     pub fn components(&self) -> &PublicKeyComponents {
         &self.components
     }
 
-    /// Whether the private key made this signature over the text. An ECDSA signature is the two numbers one after the
-    /// other, 64 bytes.
+    /// Verifies a signature. An ECDSA signature is `r` followed by `s`, 64 bytes in total.
     #[must_use]
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         self.parsed.verify_sig(message, signature).is_ok()
