@@ -1,4 +1,4 @@
-//! Bytes as base64url without padding, as WebAuthn writes them in JSON: for `#[serde(with = "base64url")]`.
+//! Unpadded base64url, as used in WebAuthn's JSON. For `#[serde(with = "base64url")]`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,4 @@
-//! Bytes as letters that people can read out and type, five bits each.
+//! Base32 and digit codes that users read out and type.
 
 use zeroize::Zeroizing;
 
@@ -7,10 +7,9 @@ use crate::SecretText;
 /// Base32 (RFC 4648, table 3).
 pub(crate) const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
-/// Letters in a group.
 const GROUP_SIZE: usize = 4;
 
-/// Writes bytes without padding.
+/// Encodes bytes without padding.
 pub(crate) fn encode(bytes: &[u8], alphabet: &[u8; 32]) -> SecretText {
     let length = (bytes.len() * 8).div_ceil(5);
     SecretText::build(length, |text| {
@@ -30,9 +29,9 @@ pub(crate) fn encode(bytes: &[u8], alphabet: &[u8; 32]) -> SecretText {
     })
 }
 
-/// Reads what somebody typed or pasted: in upper or lower case, with blanks and hyphens anywhere, with or without
-/// padding, and with what nobody can see. Bits that fill no byte are dropped, as authenticator apps do. `None` if another letter is in it, or if it has
-/// more than `bytes_max`.
+/// Decodes user input, ignoring case, separators, padding and invisible characters. Trailing bits
+/// are dropped, as in authenticator apps. Returns `None` for any other character, or if the result
+/// exceeds `max_bytes`.
 pub(crate) fn decode(
     text: &str,
     alphabet: &[u8; 32],
@@ -57,8 +56,9 @@ pub(crate) fn decode(
     Some(bytes)
 }
 
-/// Whether people put it between letters or digits for legibility, or cannot see it. Phones replace a hyphen by a dash, and
-/// texts copied from chats and mails have marks of direction and joints in them.
+/// Returns whether a character is a visual separator or invisible. Phones replace hyphens with
+/// dashes, and text that is copied from a chat or an email may contain directional marks and
+/// joiners.
 pub(crate) fn is_separator(c: char) -> bool {
     c.is_whitespace()
         || c.is_control()
@@ -69,7 +69,7 @@ pub(crate) fn is_separator(c: char) -> bool {
         || is_invisible(c)
 }
 
-/// What fonts draw as nothing: the property `Default_Ignorable_Code_Point` of Unicode, and the empty pattern of Braille.
+/// Matches the Unicode property `Default_Ignorable_Code_Point` and the blank Braille pattern.
 fn is_invisible(c: char) -> bool {
     matches!(c,
         '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}'..='\u{1160}' | '\u{17b4}'..='\u{17b5}' | '\u{180b}'..='\u{180f}'
@@ -78,7 +78,7 @@ fn is_invisible(c: char) -> bool {
         | '\u{1d173}'..='\u{1d17a}' | '\u{e0000}'..='\u{e0fff}')
 }
 
-/// A full-width letter or digit, as keyboards for Chinese and Japanese write it, becomes the usual one.
+/// Converts a full-width character from a Chinese or Japanese keyboard to ASCII.
 fn to_half_width(c: char) -> char {
     match c {
         '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c),
@@ -93,7 +93,8 @@ const ZEROS: [char; 19] = [
     '\u{17e0}', '\u{1810}',
 ];
 
-/// Reads a code of so many digits into `code`, as ASCII. False if it has others, or another number of them.
+/// Fills `code` with the digits of `input` in ASCII. Returns false if there are other characters or
+/// the length differs.
 pub(crate) fn parse_digits(input: &str, code: &mut [u8]) -> bool {
     let mut slots = code.iter_mut();
     for c in input.chars().filter(|c| !is_separator(*c)) {
@@ -107,7 +108,7 @@ pub(crate) fn parse_digits(input: &str, code: &mut [u8]) -> bool {
     slots.next().is_none()
 }
 
-/// Letters in groups of four.
+/// Inserts a separator after every four characters.
 pub(crate) fn group(chars: &str, separator: char) -> SecretText {
     let length = chars.len() + chars.len() / GROUP_SIZE * separator.len_utf8();
     SecretText::build(length, |text| {

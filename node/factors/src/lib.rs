@@ -1,13 +1,14 @@
-//! What second factors need of cryptography and formats.
+//! The cryptography and data formats of second factors.
 //!
-//! - [`totp`]: codes that change every 30 seconds, as authenticator apps show them
-//! - [`token`]: the same for hardware tokens, whose makers choose other lengths
-//! - [`recovery`]: codes on paper, for those who have lost the rest
+//! - [`totp`]: the codes of authenticator apps
+//! - [`token`]: the codes of hardware tokens, whose parameters vary by vendor
+//! - [`recovery`]: printed recovery codes
 //! - [`webauthn`]: security keys and passkeys
 //!
-//! Nothing here opens a file or a connection, reads a clock or stores anything: times, random bytes and expected values
-//! are arguments. So the caller must see to it that a code or a challenge is accepted once. No input from outside panics,
-//! and each has a limit. Secrets are wiped when they are dropped, and never printed.
+//! This crate performs no I/O, reads no clock and stores nothing. Times, random bytes and expected
+//! values are arguments, and the caller must ensure that a code or challenge is accepted only once.
+//! Untrusted input is bounded and never causes a panic. Secrets are zeroized on drop and never
+//! printed.
 
 mod base64url;
 mod encoding;

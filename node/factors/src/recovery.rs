@@ -1,4 +1,4 @@
-//! Recovery codes: ten codes on paper, each good for one sign-in without the other factor.
+//! Recovery codes: ten printed codes, each of which replaces the second factor for one login.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use zeroize::Zeroizing;
 
 use crate::{SecretText, base64url, encoding};
 
-/// Codes in a set.
+/// The number of codes that a user gets.
 pub const CODES_PER_SET: usize = 10;
 
 /// Without 0, O, 1 and I, which look alike on paper.
 const ALPHABET: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
 
-/// 80 bits. With so much chance a fast hash is enough.
+/// 80 bits, which is enough entropy for a fast hash to be safe.
 pub const CODE_BYTES: usize = 10;
 const CODE_CHARS: usize = 16;
 
@@ -24,19 +24,18 @@ const CODE_CHARS: usize = 16;
 pub struct RecoveryCode(Zeroizing<[u8; CODE_BYTES]>);
 
 impl RecoveryCode {
-    /// Makes one code from random bytes.
+    /// Creates a code from random bytes.
     pub fn new(random: &[u8; CODE_BYTES]) -> Self {
         Self(Zeroizing::new(*random))
     }
 
-    /// Makes a set of codes from random bytes.
+    /// Creates a set of codes from random bytes.
     pub fn new_set(random: &[u8; CODES_PER_SET * CODE_BYTES]) -> Vec<Self> {
         let (codes, _) = random.as_chunks();
         codes.iter().map(Self::new).collect()
     }
 
-    /// Reads what somebody typed: in upper or lower case, with or without hyphens, blanks and what nobody can
-    /// see. `None` if it cannot be a code.
+    /// Parses user input, ignoring case, hyphens, white space and invisible characters.
     pub fn parse(input: &str) -> Option<Self> {
         let chars = input.chars().filter(|c| !encoding::is_separator(*c));
         if chars.take(CODE_CHARS + 1).count() != CODE_CHARS {
@@ -46,12 +45,12 @@ impl RecoveryCode {
         Some(Self(Zeroizing::new(bytes.as_slice().try_into().ok()?)))
     }
 
-    /// The code for people: `ABCD-EFGH-JKLM-NPQR`.
+    /// Formats the code for display: `ABCD-EFGH-JKLM-NPQR`.
     pub fn text(&self) -> SecretText {
         encoding::group(&encoding::encode(&*self.0, ALPHABET), '-')
     }
 
-    /// The hash to store and to compare. The key must be random, and used for nothing else.
+    /// Returns the hash to store and compare. The key must not be used for anything else.
     pub fn hash(&self, key: &[u8; 32]) -> CodeHash {
         let tag = hmac::sign(&hmac::Key::new(HMAC_SHA256, key), &*self.0);
         CodeHash(tag.as_ref().to_vec())
@@ -64,7 +63,7 @@ impl fmt::Debug for RecoveryCode {
     }
 }
 
-/// The keyed hash of a recovery code. Two are compared in constant time.
+/// The keyed hash of a recovery code. Comparison takes constant time.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct CodeHash(#[serde(with = "base64url")] Vec<u8>);

@@ -1,16 +1,17 @@
-//! Text that only one person may see.
+//! A string type for secrets.
 
 use std::fmt;
 use std::ops::Deref;
 
 use zeroize::Zeroizing;
 
-/// A secret as text for a page. It is wiped when dropped, and `Debug` does not print it.
+/// A secret that is displayed to its owner. It is zeroized on drop, and `Debug` does not print it.
 #[derive(Clone)]
 pub struct SecretText(Zeroizing<String>);
 
 impl SecretText {
-    /// Builds a text of at most this many bytes: a buffer that has to grow leaves behind a copy that is not wiped.
+    /// Builds a string of at most `max_bytes`. The buffer is allocated once, because growing it
+    /// would leave a copy behind.
     pub(crate) fn build(max_bytes: usize, write: impl FnOnce(&mut String)) -> Self {
         let mut text = Zeroizing::new(String::with_capacity(max_bytes));
         write(&mut text);

@@ -1,7 +1,8 @@
-//! Hardware tokens: small devices that show codes, for people without a phone (RFC 6238).
+//! Hardware TOTP tokens (RFC 6238), for users without a phone.
 //!
-//! Their makers choose the algorithm, the digits and the length of a step, and nobody can set their clocks. So the caller
-//! keeps a [`TokenClock`] for each token: how wrong it was when its last code was accepted, and which code that was.
+//! The vendor chooses the algorithm, the number of digits and the time step, and the clock cannot
+//! be set. The caller therefore stores a [`TokenClock`] for each token, with its drift and its last
+//! accepted step.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac;
@@ -13,20 +14,19 @@ use crate::SecretText;
 use crate::encoding;
 use crate::totp::{TotpSecret, TotpSecretError};
 
-/// Most digits of a code.
 const MAX_DIGITS: usize = 8;
 
-/// Steps by which a token may differ from what its [`TokenClock`] says.
+/// How many steps a token may deviate from the drift in its [`TokenClock`].
 const WINDOW_STEPS: i64 = 1;
 
-/// How far a token may be off, in seconds, if two of its codes prove it. Quartz clocks lose or win two minutes a year, and
-/// tokens wait for years in a drawer.
+/// How far a token may be off if two codes confirm the drift. Quartz clocks drift by two minutes a
+/// year, and tokens may sit unused for years.
 const RESYNC_WINDOW_SECONDS: u64 = 20 * 60;
 
-/// What a token computes its codes with.
+/// The HMAC algorithm of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TotpAlgorithm {
-    /// What nearly all tokens have.
+    /// Used by nearly all tokens.
     #[serde(rename = "SHA-1")]
     Sha1,
     #[serde(rename = "SHA-256")]
@@ -45,7 +45,7 @@ impl TotpAlgorithm {
     }
 }
 
-/// Why there is no such token.
+/// An invalid parameter of a hardware token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HardwareTokenError {
     #[error("the secret {0}")]
@@ -56,7 +56,7 @@ pub enum HardwareTokenError {
     Step,
 }
 
-/// How a token makes its codes.
+/// The secret and the TOTP parameters of a hardware token.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "SerializedToken", into = "SerializedToken")]
 pub struct HardwareToken {
@@ -66,7 +66,6 @@ pub struct HardwareToken {
     step_seconds: u32,
 }
 
-/// The same as it is stored.
 #[derive(Clone, Serialize, Deserialize)]
 struct SerializedToken {
     /// Base32.
@@ -102,22 +101,22 @@ impl TryFrom<SerializedToken> for HardwareToken {
     }
 }
 
-/// What the server remembers of a token.
+/// The state that the server keeps for a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenClock {
-    /// The step of the last code that was accepted. No code up to it counts again.
+    /// The step of the last accepted code. Codes up to this step are rejected.
     #[serde(rename = "last", default)]
     pub last_step: Option<u64>,
     /// By how many steps the token is ahead, or behind if negative.
     #[serde(rename = "ahead", default)]
     pub drift: i64,
-    /// The last code that was right for another time: its step, and how far ahead the token would be.
+    /// The step and the implied drift of the last code that matched outside the normal window.
     #[serde(rename = "far", default)]
     resync_candidate: Option<(u64, i64)>,
 }
 
 impl TokenClock {
-    /// That of a token whose maker says by how many steps it is ahead.
+    /// Creates the state of a token whose drift in steps is given by the vendor.
     pub fn with_drift(drift: i64) -> Self {
         Self {
             drift,
@@ -126,26 +125,27 @@ impl TokenClock {
     }
 }
 
-/// What a typed code is.
+/// The result of verifying a token's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenVerification {
-    /// Right. Keep this clock before anybody learns of it.
+    /// The code is valid. Store the new state before reporting success.
     Valid(TokenClock),
-    /// The one that was accepted last.
+    /// The code is the one that was accepted last.
     Repeated,
-    /// Right for another time. With this clock, another code that is as far off will be right.
+    /// The code matches outside the normal window. With this state, a later code with the same
+    /// drift is valid.
     ///
-    /// *Security*: for people this is a wrong code.
+    /// *Security*: report this to the user as an invalid code.
     NeedsResync(TokenClock),
-    /// Wrong, or older than the last one.
+    /// The code is incorrect, or older than the last accepted one.
     Invalid,
 }
 
 impl HardwareToken {
-    /// A token with these properties.
+    /// Creates a token.
     ///
     /// # Errors
-    /// What no maker sells.
+    /// Fails if the number of digits or the time step is out of range.
     pub fn new(
         secret: TotpSecret,
         algorithm: TotpAlgorithm,
@@ -166,24 +166,24 @@ impl HardwareToken {
         })
     }
 
-    /// Whether both show the same codes.
+    /// Returns whether both tokens generate the same codes.
     pub fn has_same_parameters(&self, other: &Self) -> bool {
         (self.algorithm, self.digits, self.step_seconds)
             == (other.algorithm, other.digits, other.step_seconds)
             && *self.secret.base32() == *other.secret.base32()
     }
 
-    /// Digits of a code, and for how many seconds it is shown.
+    /// Returns the number of digits in a code, and the time step in seconds.
     pub fn digits_and_period(&self) -> (u8, u32) {
         (self.digits, self.step_seconds)
     }
 
-    /// The algorithm.
+    /// Returns the HMAC algorithm.
     pub fn algorithm(&self) -> TotpAlgorithm {
         self.algorithm
     }
 
-    /// The code that the token shows at this moment if its clock is right.
+    /// Returns the code that the token displays at `now` if it has no drift.
     pub fn code_at(&self, now: Timestamp) -> SecretText {
         let step = now.as_second().max(0).unsigned_abs() / u64::from(self.step_seconds);
         let code = self.code(step);
@@ -193,7 +193,7 @@ impl HardwareToken {
         })
     }
 
-    /// The code of a step, in the first bytes. Steps are counted from 1970.
+    /// Returns the code of a step, padded with zero bytes. Steps are counted from the Unix epoch.
     fn code(&self, step: u64) -> Zeroizing<[u8; MAX_DIGITS]> {
         let mut code = Zeroizing::new([0; MAX_DIGITS]);
         let digits = code.get_mut(..self.digits.into());
@@ -202,7 +202,7 @@ impl HardwareToken {
         code
     }
 
-    /// Compares a code, as somebody typed it, with those that the token may show at this moment.
+    /// Verifies user input against the codes that the token may display at `now`.
     pub fn verify(&self, clock: &TokenClock, input: &str, now: Timestamp) -> TokenVerification {
         let mut code = Zeroizing::new([0; MAX_DIGITS]);
         let digits = code.get_mut(..self.digits.into()).unwrap_or_default();
@@ -212,7 +212,8 @@ impl HardwareToken {
         let current = now.as_second().max(0).unsigned_abs() / u64::from(self.step_seconds);
         let window = RESYNC_WINDOW_SECONDS / u64::from(self.step_seconds);
         let mut matched = None;
-        // The nearest step is the last, and wins. All are compared, so that the time does not tell which one was right.
+        // The nearest step is checked last and takes precedence. All steps are compared, so that
+        // timing does not reveal the match.
         for distance in (0..=window as i64).rev() {
             for offset in [distance, -distance] {
                 let drift = clock.drift.saturating_add(offset);
@@ -250,7 +251,7 @@ impl HardwareToken {
     }
 }
 
-/// Without the secret.
+/// Omits the secret.
 impl std::fmt::Debug for HardwareToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("HardwareToken")
@@ -356,7 +357,7 @@ mod tests {
             else {
                 panic!("one code alone proves nothing");
             };
-            // The same code again, and one that is off by another time.
+            // Neither the same code nor one with a different drift confirms it.
             let again = token.verify(&clock, &code(now), timestamp(now));
             assert!(
                 matches!(again, TokenVerification::NeedsResync(_)),

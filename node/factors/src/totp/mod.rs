@@ -1,10 +1,11 @@
-//! Time-based one-time codes (RFC 6238): the six digits of authenticator apps.
+//! Time-based one-time passwords (RFC 6238) for authenticator apps.
 //!
-//! - [`TotpSecret`]: what Castor and the app share, in all forms in which a page shows it
-//! - [`verify`]: whether a typed code is right, and for which step
+//! - [`TotpSecret`]: the shared secret, and the formats in which it is displayed
+//! - [`verify`]: checks a code and returns its time step
 //!
-//! There are only the values that all apps know: SHA-1, six digits and steps of 30 seconds. Several apps accept an address
-//! with other values and then show wrong codes. The weakness of SHA-1 does not matter inside HMAC.
+//! Only the parameters that all apps support are used: SHA-1, six digits and 30-second steps.
+//! Several apps accept a URI with other values and then generate wrong codes. The weaknesses of
+//! SHA-1 do not affect HMAC.
 
 mod qr;
 mod uri;
@@ -25,22 +26,21 @@ use crate::encoding::{self, BASE32};
 /// Length of a step in seconds.
 pub const STEP_SECONDS: u64 = 30;
 
-/// Digits of a code.
 const DIGITS: usize = 6;
 
-/// Steps before and after the present one whose codes are right: people type slowly, and clocks differ.
+/// Codes of this many steps before and after the current one are valid, to allow for slow typing
+/// and clock skew.
 const WINDOW_STEPS: i64 = 1;
 
-/// Steps before and after the present one whose codes are recognised, only to say how wrong a clock is.
+/// Codes within this many steps are recognized only to report clock skew.
 const SKEW_DETECTION_STEPS: i64 = 10;
 
-/// Shortest secret that is accepted. Other servers made such secrets; RFC 4226 asks for more.
+/// Less than RFC 4226 requires, because other servers have issued such secrets.
 const MIN_SECRET_BYTES: usize = 10;
 
-/// Longest secret that is accepted.
 const MAX_SECRET_BYTES: usize = 128;
 
-/// Why a text is no secret for codes.
+/// An invalid TOTP secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TotpSecretError {
     #[error(
@@ -58,27 +58,25 @@ pub enum TotpSecretError {
 pub struct TotpSecret(Zeroizing<Vec<u8>>);
 
 impl TotpSecret {
-    /// Makes a secret from random bytes.
+    /// Creates a secret from random bytes.
     pub fn new(random: &[u8; 20]) -> Self {
         Self(Zeroizing::new(random.to_vec()))
     }
 
-    /// Reads Base32, as [`Self::base32`] writes it, and as other servers and people do.
+    /// Parses Base32, tolerating the variations that users and other servers produce.
     ///
     /// # Errors
-    ///
-    /// Other text, and secrets with less than 80 bits.
+    /// Fails if the text is not Base32, or if the secret is too short or too long.
     pub fn from_base32(text: &str) -> Result<Self, TotpSecretError> {
         let bytes =
             encoding::decode(text, BASE32, MAX_SECRET_BYTES).ok_or(TotpSecretError::NotBase32)?;
         Self::from_bytes(&bytes)
     }
 
-    /// The secret with these bytes.
+    /// Creates a secret from raw bytes.
     ///
     /// # Errors
-    ///
-    /// Less than 80 bits, and more than anybody needs.
+    /// Fails if there are fewer than 10 or more than 128 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TotpSecretError> {
         match bytes.len() {
             ..MIN_SECRET_BYTES => Err(TotpSecretError::TooShort),
@@ -87,23 +85,23 @@ impl TotpSecret {
         }
     }
 
-    /// The secret in Base32, to be stored encrypted.
+    /// Returns the secret in Base32. Store it only in encrypted form.
     pub fn base32(&self) -> SecretText {
         encoding::encode(&self.0, BASE32)
     }
 
-    /// The secret in groups of four letters, for people who type it into their app.
+    /// Returns the secret in groups of four characters, for manual entry.
     pub fn grouped_base32(&self) -> SecretText {
         encoding::group(&self.base32(), ' ')
     }
 
-    /// The `otpauth` address that an app reads from a QR code, or that a phone opens. The app shows `issuer` and `name`
+    /// Returns the `otpauth` URI for a QR code or a link. The app displays `issuer` and `name`
     /// above the code.
     pub fn otpauth_uri(&self, issuer: &str, name: &str) -> SecretText {
         uri::build(&self.base32(), issuer, name)
     }
 
-    /// The code of a step. Steps are counted from 1970.
+    /// Returns the code of a step. Steps are counted from the Unix epoch.
     pub fn code(&self, step: u64) -> SecretText {
         let digits = self.digits(step);
         SecretText::build(DIGITS, |text| {
@@ -111,7 +109,7 @@ impl TotpSecret {
         })
     }
 
-    /// The code as ASCII.
+    /// Returns the code as ASCII digits.
     fn digits(&self, step: u64) -> Zeroizing<[u8; DIGITS]> {
         let mut digits = Zeroizing::new([0; DIGITS]);
         self.write_digits(HMAC_SHA1_FOR_LEGACY_USE_ONLY, step, &mut *digits);
@@ -140,24 +138,27 @@ impl fmt::Debug for TotpSecret {
     }
 }
 
-/// What a typed code is.
+/// The result of verifying a TOTP code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TotpVerification {
-    /// The code of this step. A step must be accepted once only, and none before it afterwards.
+    /// The code matches this step. The caller must accept a step only once, and no earlier step
+    /// afterward.
     Valid { step: u64 },
-    /// The code of a step that is too far away: the clock of the phone is wrong, or the code is old.
+    /// The code matches a step outside the window, because the authenticator's clock is off or the
+    /// code is old.
     ///
-    /// *Security*: never accept this step later. Whoever guessed a code of the near future could otherwise wait for its time.
+    /// *Security*: an attacker who knows that a guess matches a future step could wait for that
+    /// step. Either conceal such a result, or never accept the step later.
     ClockSkew {
         step: u64,
-        /// How far the clock of the phone is ahead of ours, or behind if negative: 1 to 5 minutes.
+        /// How far the authenticator is ahead, or behind if negative: 1 to 5 minutes.
         minutes: i64,
     },
-    /// No code of these minutes.
+    /// The code matches no nearby step.
     Invalid,
 }
 
-/// Compares a code, as somebody typed it, with those around this moment.
+/// Verifies user input against the codes around `now`.
 pub fn verify(secret: &TotpSecret, input: &str, now: Timestamp) -> TotpVerification {
     let mut code = Zeroizing::new([0; DIGITS]);
     if !encoding::parse_digits(input, &mut *code) {
@@ -165,7 +166,8 @@ pub fn verify(secret: &TotpSecret, input: &str, now: Timestamp) -> TotpVerificat
     }
     let current = now.as_second().max(0).unsigned_abs() / STEP_SECONDS;
     let mut result = TotpVerification::Invalid;
-    // The nearest step is the last, and wins. All are compared, so that the time does not tell which one was right.
+    // The nearest step is checked last and takes precedence. All steps are compared, so that timing
+    // does not reveal the match.
     for distance in (0..=SKEW_DETECTION_STEPS).rev() {
         for offset in [distance, -distance] {
             let Some(step) = current.checked_add_signed(offset) else {

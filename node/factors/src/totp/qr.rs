@@ -1,4 +1,4 @@
-//! The QR code of an address.
+//! Renders QR codes.
 
 use std::fmt::Write as _;
 
@@ -6,15 +6,15 @@ use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::SecretText;
 
-/// White modules around the code, which readers need (ISO 18004).
+/// The white modules around the code that ISO 18004 requires.
 const QUIET_ZONE: i32 = 4;
 
-/// Longest run in the path, such as `M100 100h100v1h-100z`.
+/// The length of the longest path segment, such as `M100 100h100v1h-100z`.
 const MAX_RUN_BYTES: usize = 20;
 
-/// Draws a text as a QR code: an `svg` element without script and style, black on white whatever the page looks like.
-/// Screen readers skip it, so the page must have the same as text. `None` for more than 2 KiB; a
-/// [`super::TotpSecret::otpauth_uri`] is never so long.
+/// Renders text as a QR code in an `svg` element without scripts or styles, always black on white.
+/// Screen readers skip it, so the page must also provide the text. Returns `None` above 2 KiB,
+/// which a [`super::TotpSecret::otpauth_uri`] never reaches.
 pub fn qr_code_svg(text: &str) -> Option<SecretText> {
     let code = QrCode::encode_text(text, QrCodeEcc::Medium).ok()?;
     let size = code.size() + 2 * QUIET_ZONE;

@@ -1,4 +1,4 @@
-//! Codes against the vectors of the standards, and what people and apps do with them.
+//! Tests with the RFC vectors, realistic user input, and the quirks of authenticator apps.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn codes_match_rfc_4226() {
 
 #[test]
 fn codes_match_rfc_6238() {
-    // The last six of the eight digits there.
+    // The last six of the eight digits in the RFC.
     let codes = [
         (59, "287082"),
         (1_111_111_109, "081804"),
@@ -96,7 +96,7 @@ fn input_may_have_separators_and_other_scripts() {
         "۰۸۱۸۰۴",
         "０８１８０４",
         "०८१८०४",
-        // Marks of direction, joints and blanks that texts from chats and mails bring along.
+        // Directional marks, joiners and spaces, as in text that is copied from a chat or an email.
         "\u{200e}081804",
         "\u{2068}081\u{a0}804\u{2069}",
         "\u{feff}081\u{200b}8\u{ad}04\u{200f}\u{2060}",

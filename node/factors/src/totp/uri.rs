@@ -1,13 +1,14 @@
-//! The address from which an authenticator app takes secret and labels.
+//! Builds the `otpauth` URI from which an authenticator app imports the secret and the labels.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::SecretText;
 
-/// Longest label after encoding, in bytes. More would make the squares of the QR code too small for cameras.
+/// Applies after encoding. Longer labels would make the QR code too dense for cameras.
 const MAX_LABEL_BYTES: usize = 180;
 
-/// What RFC 3986 leaves as it is. A blank becomes `%20`, because apps show `+` as a plus.
+/// Everything but the unreserved characters of RFC 3986. A space becomes `%20`, because apps
+/// display `+` literally.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -31,8 +32,8 @@ pub(super) fn build(secret: &str, issuer: &str, name: &str) -> SecretText {
     SecretText::build(length, |text| text.extend(parts))
 }
 
-/// The name of a server that apps show above its codes: whose it is, and where. Servers of one owner differ in the latter,
-/// so a long title gives way to it.
+/// Formats the issuer that apps display. A long title is truncated in favor of the location, which
+/// distinguishes the servers of one institution.
 pub fn issuer(title: &str, location: &str) -> String {
     let title = title.trim();
     if location.is_empty() || title.contains(location) {
@@ -55,7 +56,8 @@ pub fn issuer(title: &str, location: &str) -> String {
     title + &location
 }
 
-/// A label without the colon, at which apps separate issuer and name. Some refuse the address even if it is encoded.
+/// Removes colons, which separate the issuer from the name. Some apps reject a URI even if the
+/// colon is encoded.
 fn encode_label(text: &str) -> String {
     let text = text.replace(':', " ");
     let words: Vec<&str> = text.split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! A person signs in with a key (WebAuthn Level 3, section 7.2).
+//! The authentication ceremony (WebAuthn Level 3, section 7.2).
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::base64url;
 
-/// The answer of a browser to a sign-in. Nothing in it is verified yet.
+/// An unverified assertion from the browser.
 #[derive(Deserialize)]
 pub struct WebauthnAssertion {
     id: String,
@@ -36,21 +36,21 @@ struct AssertionResponse {
 struct UserHandle(#[serde(with = "base64url")] Vec<u8>);
 
 impl WebauthnAssertion {
-    /// Reads the JSON that the page's script sends.
+    /// Parses the JSON that the page's script sends.
     ///
     /// # Errors
-    ///
     /// [`WebauthnError::TooLong`] or [`WebauthnError::Malformed`].
     pub fn parse(text: &str) -> Result<Self, WebauthnError> {
         parse_response(text)
     }
 
-    /// The id of the key, as the browser has written it.
+    /// Returns the credential id as the browser sent it.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// For whom the key was made, if it says so. Passkeys do: find the [`WebauthnUser`] with it when nobody has typed a name.
+    /// Returns the user handle, if there is one. Passkeys send it, so that the [`WebauthnUser`] can
+    /// be found without a user name.
     pub fn user_handle(&self) -> Option<&[u8]> {
         // Some password managers send an empty handle instead of none.
         let handle = self.response.user_handle.as_ref()?.0.as_slice();
@@ -58,21 +58,21 @@ impl WebauthnAssertion {
     }
 }
 
-/// A person has proved to have a key.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedCredential {
-    /// The record of the key with what has changed. Store it when it is convenient: no check depends on it.
+    /// The updated credential record. It can be stored lazily, because no check depends on it.
     pub credential: WebauthnCredential,
-    /// Whether the key asked for a PIN, a fingerprint or a face. Then it counts as two factors.
+    /// Whether the key verified the user by PIN or biometrics, which makes it two factors.
     pub user_verified: bool,
-    /// Whether the key counts its signatures, and has not counted on: a sign, but no proof, that somebody copied it. Tell
-    /// the person, and do not lock anybody out: some keys begin again.
+    /// Whether the key has a signature counter that did not increase. This suggests a clone, but
+    /// some keys reset their counter, so report it rather than lock the user out.
     pub may_be_cloned: bool,
 }
 
 impl RelyingParty {
-    /// The options for `navigator.credentials.get`, as JSON with bytes in base64url. Without credentials, the browser
-    /// offers all passkeys that it has for us.
+    /// Returns the options for `navigator.credentials.get`, as JSON with bytes in base64url. If
+    /// `credentials` is empty, the browser offers all its passkeys for this relying party.
     pub fn request_options(
         &self,
         credentials: &[WebauthnCredential],
@@ -88,8 +88,8 @@ impl RelyingParty {
         }))
     }
 
-    /// What a page tells password managers about a person, as JSON by the names of the browser's calls. With `is_complete`,
-    /// they may delete all other keys of this person.
+    /// Returns the arguments for the WebAuthn signal methods, as JSON keyed by method name. With
+    /// `is_complete`, password managers may delete the user's other credentials.
     pub fn signals(&self, user: &WebauthnUser<'_>, is_complete: bool) -> String {
         let (rp_id, user_id) = (self.id(), base64url::encode(user.handle));
         let mut signals = json!({
@@ -103,13 +103,12 @@ impl RelyingParty {
         to_embeddable_json(&signals)
     }
 
-    /// Verifies the answer to [`Self::request_options`].
+    /// Verifies the response to [`Self::request_options`].
     ///
-    /// *Security*: see to it that the challenge is accepted once.
+    /// *Security*: the caller must accept the challenge only once.
     ///
     /// # Errors
-    ///
-    /// The first check that fails.
+    /// Returns the first check that fails.
     pub fn verify(
         &self,
         assertion: &WebauthnAssertion,

@@ -1,4 +1,4 @@
-//! What the key says about itself (WebAuthn Level 3, section 6.1).
+//! Authenticator data (WebAuthn Level 3, section 6.1).
 
 use std::fmt::Write as _;
 
@@ -13,7 +13,6 @@ const BACKUP_ELIGIBLE: u8 = 1 << 3;
 const BACKUP_STATE: u8 = 1 << 4;
 const ATTESTED: u8 = 1 << 6;
 
-/// Longest credential id in bytes.
 const MAX_CREDENTIAL_ID_BYTES: usize = 1023;
 
 const MALFORMED: WebauthnError = WebauthnError::Malformed("authenticator data");
@@ -25,16 +24,15 @@ pub(super) struct AuthenticatorData<'a> {
     rest: &'a [u8],
 }
 
-/// The credential that a key has made.
 pub(super) struct AttestedCredential<'a> {
     pub(super) aaguid: String,
     pub(super) id: &'a [u8],
-    /// As `COSE_Key`, and checked: signatures can be verified with it.
+    /// A `COSE_Key` that has been checked to be usable.
     pub(super) public_key: &'a [u8],
 }
 
 impl<'a> AuthenticatorData<'a> {
-    /// Reads the data, and checks for whom the key made it and whether the person took part.
+    /// Parses the data, and checks the RP id hash and the flags.
     pub(super) fn parse(
         bytes: &'a [u8],
         purpose: CredentialUse,
@@ -80,7 +78,8 @@ impl<'a> AuthenticatorData<'a> {
         self.flags & BACKUP_STATE != 0
     }
 
-    /// The credential in the answer to a registration. Extensions behind it are ignored: nobody asked for any.
+    /// Parses the attested credential data of a registration. Extensions are ignored, because none
+    /// were requested.
     pub(super) fn attested_credential(&self) -> Result<AttestedCredential<'a>, WebauthnError> {
         if self.flags & ATTESTED == 0 {
             return Err(MALFORMED);

@@ -1,12 +1,12 @@
-//! CBOR as far as security keys write it (RFC 8949; CTAP 2, section 8): definite lengths and few levels.
+//! The subset of CBOR that authenticators produce (RFC 8949; CTAP 2, section 8): definite lengths
+//! and shallow nesting.
 
-/// Longest text that is read.
 const MAX_INPUT_BYTES: usize = 64 * 1024;
 
-/// Most maps, arrays and tags inside each other.
+/// Limits the nesting of maps, arrays and tags.
 const MAX_DEPTH: u8 = 4;
 
-/// The bytes are no such CBOR.
+/// The input is malformed or outside the supported subset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CborError;
 
@@ -15,11 +15,10 @@ pub(super) enum CborItem<'a> {
     Integer(i64),
     Bytes(&'a [u8]),
     Text(&'a str),
-    /// Checked for its form, and skipped.
+    /// A well-formed item that was skipped.
     Other,
 }
 
-/// Reads item after item.
 pub(super) struct CborReader<'a>(&'a [u8]);
 
 impl<'a> CborReader<'a> {
@@ -30,12 +29,12 @@ impl<'a> CborReader<'a> {
         Ok(Self(bytes))
     }
 
-    /// The bytes that are left.
+    /// Returns the unread bytes.
     pub(super) fn rest(&self) -> &'a [u8] {
         self.0
     }
 
-    /// Reads a map, and hands over its keys and values.
+    /// Reads a map and calls `visit` with each key and value.
     pub(super) fn read_map(
         &mut self,
         mut visit: impl FnMut(CborItem<'a>, CborItem<'a>) -> Result<(), CborError>,
@@ -43,7 +42,7 @@ impl<'a> CborReader<'a> {
         let (5, pairs) = self.read_head()? else {
             return Err(CborError);
         };
-        // A false number of pairs ends with the bytes.
+        // An excessive count is harmless, because the loop fails at the end of the input.
         for _ in 0..pairs {
             visit(
                 self.read_item(MAX_DEPTH - 1)?,
@@ -76,14 +75,14 @@ impl<'a> CborReader<'a> {
         Ok(CborItem::Other)
     }
 
-    /// The kind of an item (its major type) and the number in its head.
+    /// Returns the major type and the argument of an item.
     fn read_head(&mut self) -> Result<(u8, u64), CborError> {
         let [first] = *self.read_bytes(1)? else {
             return Err(CborError);
         };
         let value = match first & 0x1f {
             small @ 0..24 => u64::from(small),
-            // The number follows, in 1, 2, 4 or 8 bytes.
+            // The argument follows in 1, 2, 4 or 8 bytes.
             size @ 24..28 => {
                 let bytes = self.read_bytes(1 << (size - 24))?;
                 bytes
@@ -103,7 +102,7 @@ impl<'a> CborReader<'a> {
     }
 }
 
-/// Keeps a value that may be there once.
+/// Stores a value, or fails if it is a duplicate.
 pub(super) fn set_once<T>(slot: &mut Option<T>, value: T) -> Result<(), CborError> {
     match slot.replace(value) {
         None => Ok(()),

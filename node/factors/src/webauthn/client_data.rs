@@ -1,4 +1,4 @@
-//! What the browser says about the page that asked for the key (WebAuthn Level 3, section 5.8.1).
+//! Client data (WebAuthn Level 3, section 5.8.1).
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use super::{Challenge, RelyingParty, WebauthnError};
 use crate::base64url;
 
-/// Longest part of a foreign origin that an error shows.
+/// Limits how much of a foreign origin an error quotes.
 const MAX_QUOTED_CHARS: usize = 100;
 
 #[derive(Deserialize)]
@@ -20,14 +20,14 @@ struct ClientData {
     top_origin: Option<IgnoredAny>,
 }
 
-/// Checks the client data of an answer of this kind.
+/// Checks the type, the challenge and the origin.
 pub(super) fn check(
     json: &[u8],
     kind: &str,
     challenge: &Challenge,
     party: &RelyingParty,
 ) -> Result<(), WebauthnError> {
-    // The signature covers a byte order mark, but the JSON begins behind it.
+    // A byte order mark is covered by the signature, but is not part of the JSON.
     let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
     let data: ClientData =
         serde_json::from_slice(json).map_err(|_| WebauthnError::Malformed("client data"))?;

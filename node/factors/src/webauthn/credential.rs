@@ -1,4 +1,4 @@
-//! What is stored of a registered key.
+//! The stored record of a registered credential.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,45 +6,45 @@ use super::cbor::CborReader;
 use super::{WebauthnError, public_key};
 use crate::base64url;
 
-/// Longest id, in bytes (WebAuthn Level 3, section 4).
+/// See WebAuthn Level 3, section 4.
 const MAX_CREDENTIAL_ID_BYTES: usize = 1023;
 
-/// A credential record (WebAuthn Level 3, section 4). These records are stored for as long as people use their keys, so
-/// the names stay as they are, and a field that is added needs a default.
+/// A credential record (WebAuthn Level 3, section 4). Records are stored for as long as the key is
+/// in use, so field names must not change, and new fields need a default.
 ///
-/// Nothing in it is secret, but an id tells which person a key belongs to.
+/// Nothing in it is secret, but the id links a key to its user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebauthnCredential {
-    /// The id in base64url without padding. No two persons have the same.
+    /// The id in unpadded base64url. It is unique across users.
     pub id: String,
     /// The public key as `COSE_Key`.
     #[serde(with = "base64url")]
     pub public_key: Vec<u8>,
-    /// How often the key has signed. Many keys always say 0.
+    /// The signature counter. Many keys always report 0.
     #[serde(default)]
     pub sign_count: u32,
-    /// How browsers reach the key, in their words: `usb`, `nfc`, `internal`, …
+    /// The transports that the browser reported: `usb`, `nfc`, `internal`, …
     #[serde(default)]
     pub transports: Vec<String>,
-    /// Whether the key asked for a PIN, a fingerprint or a face when it was registered.
+    /// Whether the key verified the user by PIN or biometrics at registration.
     #[serde(default)]
     pub uv_initialized: bool,
-    /// Whether the key can be copied to other devices of the person.
+    /// Whether the credential can be synced to other devices.
     #[serde(default)]
     pub backup_eligible: bool,
-    /// Whether it has been copied.
+    /// Whether the credential is currently backed up.
     #[serde(default)]
     pub backup_state: bool,
-    /// The model as a UUID; zeros if unknown. Nothing proves it: use it only to suggest a name for the key.
+    /// The model as a UUID, or zeros if unknown. It is unverified, so use it only to suggest a name
+    /// for the key.
     #[serde(default)]
     pub aaguid: String,
 }
 
 impl WebauthnCredential {
-    /// Whether somebody can sign in with it. Ask that of a record which another server has written.
+    /// Checks that an imported record is usable.
     ///
     /// # Errors
-    ///
     /// [`WebauthnError::Malformed`] or [`WebauthnError::UnknownAlgorithm`].
     pub fn validate(&self) -> Result<(), WebauthnError> {
         let id = base64url::decode(&self.id);
@@ -57,7 +57,7 @@ impl WebauthnCredential {
     }
 }
 
-/// How options name a credential.
+/// A `PublicKeyCredentialDescriptor`.
 #[derive(Serialize)]
 pub(super) struct CredentialDescriptor<'a> {
     #[serde(rename = "type")]
@@ -100,7 +100,7 @@ mod tests {
             serde_json::from_str::<WebauthnCredential>(stored).unwrap(),
             credential
         );
-        // What other servers export, and members of a later release.
+        // The minimum that other servers export, plus a field from a later release.
         let minimal = r#"{"id":"-_8","public_key":"pQEC","later":[1]}"#;
         let parsed: WebauthnCredential = serde_json::from_str(minimal).unwrap();
         assert_eq!(

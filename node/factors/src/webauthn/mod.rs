@@ -1,12 +1,12 @@
 //! Security keys and passkeys (WebAuthn Level 3).
 //!
-//! - [`RelyingParty`]: the settings, and both ceremonies
-//! - [`RelyingParty::creation_options`], [`RelyingParty::register`]: a person adds a key (section 7.1)
-//! - [`RelyingParty::request_options`], [`RelyingParty::verify`]: a person signs in with it (section 7.2)
-//! - [`WebauthnCredential`]: what is stored of a key
+//! - [`RelyingParty`]: the settings and both ceremonies
+//! - [`RelyingParty::creation_options`], [`RelyingParty::register`]: registration (section 7.1)
+//! - [`RelyingParty::request_options`], [`RelyingParty::verify`]: authentication (section 7.2)
+//! - [`WebauthnCredential`]: the stored credential record
 //!
-//! Options and answers are JSON; a small script of the page stands between them and the browser. Attestation is neither
-//! asked for nor checked, so nothing here can tell which model a key is.
+//! Options and responses are JSON, which a small script passes to and from the browser API.
+//! Attestation is neither requested nor verified, so the model of an authenticator is unknown.
 
 mod authentication;
 mod authenticator_data;
@@ -24,21 +24,21 @@ pub use authentication::{VerifiedCredential, WebauthnAssertion};
 pub use credential::WebauthnCredential;
 pub use relying_party::{RelyingParty, RelyingPartyError};
 
-/// Longest answer that is read, in bytes. Most have about 1 KiB; attestation can add some more.
+/// Most responses have about 1 KiB. Attestation can add a few more.
 pub const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// How long browsers wait for a person, as the standard recommends (section 15.1).
+/// How long browsers wait for the user, as recommended in section 15.1.
 const TIMEOUT_MS: u32 = 300_000;
 
-/// Random bytes, made for one page and accepted once.
+/// Random bytes that are generated for one page and accepted once.
 pub type Challenge = [u8; 32];
 
 /// What a key is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialUse {
-    /// After the password. Any key will do, also one without a PIN.
+    /// After the password. Any key is accepted, even without a PIN.
     SecondFactor,
-    /// Without a password. The key must ask for a PIN, a fingerprint or a face.
+    /// Without a password. The key must verify the user by PIN or biometrics.
     Passkey,
 }
 
@@ -51,18 +51,18 @@ impl CredentialUse {
     }
 }
 
-/// The owner of keys.
+/// The user account in a ceremony.
 #[derive(Clone, Copy)]
 pub struct WebauthnUser<'a> {
-    /// At most 64 random bytes, the same for all keys of the person. Some keys show it to everybody, so no name can be
-    /// computed from it.
+    /// At most 64 bytes, shared by all of the user's credentials. They must be random, because some
+    /// keys disclose them freely.
     pub handle: &'a [u8],
     /// The name that the browser shows beside the key.
     pub name: &'a str,
     pub credentials: &'a [WebauthnCredential],
 }
 
-/// Why an answer is refused.
+/// An error from verifying a WebAuthn response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WebauthnError {
     #[error("the WebAuthn response is longer than {MAX_RESPONSE_BYTES} bytes")]
@@ -95,7 +95,7 @@ pub enum WebauthnError {
     InvalidSignature,
 }
 
-/// JSON that can stand in a `script` element, too: no text in it ends the element.
+/// Serializes JSON so that no string in it can close a `script` element.
 fn to_embeddable_json(options: &Value) -> String {
     options.to_string().replace('<', "\\u003c")
 }

@@ -9,14 +9,14 @@ use aws_lc_rs::signature::{
 
 use super::cbor::{CborError, CborItem, CborReader, set_once};
 
-/// Signature algorithms, the preferred one first: ES256, which all keys know; `EdDSA`; RS256 for Windows Hello on some
-/// devices.
+/// The signature algorithms in order of preference: ES256, which all keys support; `EdDSA`; and
+/// RS256, for Windows Hello on some devices.
 pub(super) const ALGORITHMS: [i64; 3] = [-7, -8, -257];
 
-/// Lengths of RSA keys with which signatures can be verified.
+/// The supported sizes of RSA keys.
 const RSA_BITS: RangeInclusive<usize> = 2048..=8192;
 
-/// The values of a key that matter, by their labels.
+/// The relevant parameters of a key. The meaning of the last three depends on the key type.
 #[derive(Default)]
 struct CoseKeyParameters<'a> {
     key_type: Option<CborItem<'a>>,
@@ -26,7 +26,7 @@ struct CoseKeyParameters<'a> {
     y: Option<CborItem<'a>>,
 }
 
-/// Reads a key of one of the [`ALGORITHMS`], with which signatures can be verified.
+/// Parses a public key for one of the [`ALGORITHMS`].
 pub(super) fn parse(reader: &mut CborReader<'_>) -> Result<ParsedPublicKey, CborError> {
     let mut params = CoseKeyParameters::default();
     reader.read_map(|label, value| match label {
@@ -74,7 +74,7 @@ pub(super) fn parse(reader: &mut CborReader<'_>) -> Result<ParsedPublicKey, Cbor
     key.map_err(|_| CborError)
 }
 
-/// Some authenticators write a signed number, which has a zero in front.
+/// Some authenticators encode a signed integer, which has a leading zero byte.
 fn strip_sign_byte(number: &[u8]) -> &[u8] {
     number.strip_prefix(&[0]).unwrap_or(number)
 }

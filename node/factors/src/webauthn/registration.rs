@@ -1,4 +1,4 @@
-//! A person adds a key (WebAuthn Level 3, section 7.1).
+//! The registration ceremony (WebAuthn Level 3, section 7.1).
 
 use serde::Deserialize;
 use serde_json::json;
@@ -13,7 +13,6 @@ use super::{
 };
 use crate::base64url;
 
-/// Most transports that are kept, and the longest name of one.
 const MAX_TRANSPORTS: usize = 8;
 const MAX_TRANSPORT_BYTES: usize = 32;
 
@@ -34,7 +33,7 @@ struct AttestationResponse {
 }
 
 impl RelyingParty {
-    /// The options for `navigator.credentials.create`, as JSON with bytes in base64url.
+    /// Returns the options for `navigator.credentials.create`, as JSON with bytes in base64url.
     pub fn creation_options(
         &self,
         user: &WebauthnUser<'_>,
@@ -42,12 +41,12 @@ impl RelyingParty {
         challenge: &Challenge,
     ) -> String {
         let algorithms = ALGORITHMS.map(|alg| json!({"type": "public-key", "alg": alg}));
-        // A passkey takes up memory in a hardware key, of which some have little.
+        // A discoverable credential uses storage, which is scarce on some hardware keys.
         let mut selection =
             json!({"residentKey": "discouraged", "userVerification": purpose.user_verification()});
         if purpose == CredentialUse::Passkey {
             selection["residentKey"] = "required".into();
-            // Older browsers know only this word.
+            // Older browsers support only this member.
             selection["requireResidentKey"] = true.into();
         }
         to_embeddable_json(&json!({
@@ -62,14 +61,13 @@ impl RelyingParty {
         }))
     }
 
-    /// Verifies the answer to [`Self::creation_options`].
+    /// Verifies the response to [`Self::creation_options`].
     ///
-    /// *Security*: before you store the credential, refuse it if any person has one with the same id, and see to it that
-    /// the challenge is accepted once.
+    /// *Security*: the caller must reject the credential if any user already has its id, and must
+    /// accept the challenge only once.
     ///
     /// # Errors
-    ///
-    /// The first check that fails.
+    /// Returns the first check that fails.
     pub fn register(
         &self,
         response_json: &str,
@@ -97,7 +95,7 @@ impl RelyingParty {
     }
 }
 
-/// The authenticator data in an attestation object. The statement beside it is ignored.
+/// The attestation statement is ignored.
 fn extract_authenticator_data(attestation_object: &[u8]) -> Result<&[u8], WebauthnError> {
     let mut data = None;
     let parsed = CborReader::new(attestation_object).and_then(|mut reader| {

@@ -1,9 +1,9 @@
-//! For whom keys sign, and from which pages.
+//! The relying party id and its allowed origins.
 
 use castor_url::Url;
 use std::net::IpAddr;
 
-/// Why keys cannot work with these settings.
+/// Invalid settings of the relying party.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelyingPartyError {
     #[error(
@@ -19,7 +19,7 @@ pub enum RelyingPartyError {
     NoOrigin(String),
 }
 
-/// Castor as its keys know it.
+/// Castor as a WebAuthn relying party.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelyingParty {
     id: String,
@@ -28,14 +28,15 @@ pub struct RelyingParty {
 }
 
 impl RelyingParty {
-    /// Takes the relying party id, the name that people see, and the origins of all pages that may ask for keys.
+    /// Creates a relying party from its id, its display name, and the origins that may use its
+    /// credentials.
     ///
-    /// *Security*: take all of them from settings, never from a request. Every page below the host `id` can ask keys to
-    /// sign; only the list of origins keeps the others out. When `id` changes, all registered keys are lost.
+    /// *Security*: all arguments must come from the configuration, never from a request. Any page
+    /// on a subdomain of `id` can request a signature, and only the list of origins excludes it.
+    /// Changing `id` invalidates all registered keys.
     ///
     /// # Errors
-    ///
-    /// Settings with which browsers would refuse every key, or answers would never match.
+    /// Fails if browsers would reject the settings, or if no response could match them.
     pub fn new(id: &str, name: &str, origins: &[&str]) -> Result<Self, RelyingPartyError> {
         if !is_host(id) || id.parse::<IpAddr>().is_ok() {
             return Err(RelyingPartyError::Id(id.to_owned()));
@@ -58,7 +59,7 @@ impl RelyingParty {
         })
     }
 
-    /// The host that keys are made for.
+    /// Returns the relying party id.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -72,7 +73,8 @@ impl RelyingParty {
     }
 }
 
-/// The host of an origin that is written as browsers do. They offer keys over HTTPS, and to `localhost`.
+/// Returns the host of a canonical origin. Browsers allow WebAuthn only over HTTPS and on
+/// `localhost`.
 fn origin_host(origin: &str) -> Option<&str> {
     let url = Url::parse_web(origin)?;
     let is_secure = url.has_scheme("https") || url.host() == "localhost";

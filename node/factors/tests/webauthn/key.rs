@@ -1,4 +1,4 @@
-//! A security key and its browser in software. It makes the answers that a real pair would make, and false ones.
+//! A software authenticator and browser that produce valid and invalid responses.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::SystemRandom;
@@ -34,7 +34,6 @@ impl Signer {
         Self::Rs256(RsaKeyPair::generate(KeySize::Rsa2048).unwrap())
     }
 
-    /// The public key as `COSE_Key`.
     fn cose_key(&self) -> Vec<u8> {
         match self {
             Self::Es256(pair) => {
@@ -71,13 +70,12 @@ impl Signer {
     }
 }
 
-/// Bytes as CBOR.
 fn cbor_bytes(bytes: &[u8]) -> Vec<u8> {
     let length = u16::try_from(bytes.len()).unwrap().to_be_bytes();
     [&[0x59], &length[..], bytes].concat()
 }
 
-/// A key that holds one credential, and the browser before it. A test changes what shall be false.
+/// An authenticator with one credential. Tests modify its fields to produce invalid responses.
 pub(crate) struct SoftAuthenticator {
     pub(crate) signer: Signer,
     pub(crate) id: Vec<u8>,
@@ -102,7 +100,7 @@ impl SoftAuthenticator {
         }
     }
 
-    /// Answers `navigator.credentials.create`.
+    /// Simulates `navigator.credentials.create`.
     pub(crate) fn create(&self, options: &str) -> String {
         let client_data = self.client_data("webauthn.create", options);
         let id_length = u16::try_from(self.id.len()).unwrap().to_be_bytes();
@@ -126,7 +124,7 @@ impl SoftAuthenticator {
         }))
     }
 
-    /// Answers `navigator.credentials.get`.
+    /// Simulates `navigator.credentials.get`.
     pub(crate) fn get(&self, options: &str) -> String {
         let client_data = self.client_data("webauthn.get", options);
         let data = self.authenticator_data(self.flags);

@@ -1,4 +1,5 @@
-//! Both ceremonies with a key in software: all algorithms, each refusal, and answers that are no answers.
+//! Tests both ceremonies with a software authenticator: all algorithms, each error, and malformed
+//! responses.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -51,7 +52,7 @@ fn authenticate(
     party().verify(&response, &user(credentials), purpose, CHALLENGE)
 }
 
-/// Changes bytes in a member of an answer.
+/// Modifies the decoded bytes of one member of a response.
 fn tamper(response: &str, member: &str, change: impl FnOnce(&mut Vec<u8>)) -> String {
     let mut response: Value = serde_json::from_str(response).unwrap();
     let member = &mut response["response"][member];
@@ -61,7 +62,8 @@ fn tamper(response: &str, member: &str, change: impl FnOnce(&mut Vec<u8>)) -> St
     response.to_string()
 }
 
-/// Changes a key in one way, and returns why its registration and its sign-in are refused.
+/// Applies `change` to an authenticator, and returns the errors from registration and
+/// authentication.
 fn ceremony_errors(
     change: impl Fn(&mut SoftAuthenticator),
     purpose: CredentialUse,
@@ -95,7 +97,7 @@ fn all_algorithms_register_and_authenticate() {
     }
 }
 
-/// Chromium 156 and its virtual keys made these answers on a page of `localhost`.
+/// The responses were recorded from the virtual authenticators of Chromium 156 on `localhost`.
 #[test]
 fn recorded_chromium_responses_are_accepted() {
     let recorded: Value =
@@ -254,7 +256,7 @@ fn signature_covers_client_and_authenticator_data() {
         )
     };
     verify(&response).unwrap();
-    // The same JSON with a blank behind it, and another counter.
+    // Append a space to the JSON, and then change the counter.
     let with_space = tamper(&response, "clientDataJSON", |bytes| bytes.push(b' '));
     assert_eq!(verify(&with_space), Err(WebauthnError::InvalidSignature));
     let other_count = tamper(&response, "authenticatorData", |bytes| bytes[36] = 1);
@@ -354,7 +356,8 @@ proptest! {
     }
 }
 
-/// The private key to the registration in `testdata/apereo.json`, which Apereo CAS could have exported.
+/// The private key for the registration in `testdata/apereo.json`, which has the export format of
+/// Apereo CAS.
 const EXPORTED_PRIVATE_KEY: &str =
     "MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCBKxjPQmGZQJRUE000Ten4gXnGZLPTXV7yuZ2U0WFRiuQ";
 
