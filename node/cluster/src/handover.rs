@@ -16,19 +16,19 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const NO_SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 const GOSSIP_PREFIX: &str = "stopping";
-/// By then, the nodes that were stopped at the same time have announced it.
+/// Long enough to hear from the nodes that were stopped at the same time.
 const GOSSIP_DELAY: Duration = Duration::from_secs(1);
 
-/// Tells the peers not to rely on this node. Its phase shows that only after `http.drain_delay`.
+/// Announces that this node is stopping. Its phase shows that only after `http.drain_delay`.
 pub fn announce_stop(handle: &ReplicationHandle) {
-    // Cannot fail: it is short.
+    // Cannot fail, because the value is short.
     let _ = handle.board().publish(
         GOSSIP_PREFIX,
         &GossipNotes::from([("soon".to_owned(), "1".to_owned())]),
     );
 }
 
-/// The status, in which peers that have announced their stop are draining.
+/// Returns the status, treating peers that have announced their stop as draining.
 async fn read_status(handle: &ReplicationHandle) -> Option<EngineStatus> {
     let mut status = handle.status().await.ok()?;
     let peer_notes = handle.board().peer_notes();

@@ -12,15 +12,16 @@ use castor_replication::engine::MemberRemoval;
 use crate::peer_query::PeerQueries;
 
 const LEAVE_TOPIC: &str = "leave";
-/// A voter leaves only once it is no longer one. Older releases would remove it at once, so this is another subject.
+/// A voter is removed only after it has left the voter list. This is a separate topic, because
+/// older releases would remove it immediately.
 const RETIRE_TOPIC: &str = "retire";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
 const MAX_STOP_TIME: Duration = Duration::from_secs(660);
 
-/// Tells the peers that this node will not come back, unless they lack some of its changes. Open tickets do not matter: an
-/// abandoned MFA page outlives any drain.
+/// Announces that this node will not return, unless a peer still lacks some of its changes. Open
+/// tickets are not waited for, because an abandoned MFA page outlives any drain.
 pub async fn announce(queries: &PeerQueries, handle: &ReplicationHandle) {
     if !handle.status().await.is_ok_and(|status| {
         status
@@ -44,7 +45,7 @@ pub async fn announce(queries: &PeerQueries, handle: &ReplicationHandle) {
     }
 }
 
-/// Answers the announcements of peers from now on.
+/// Registers the handlers for the peers' announcements.
 pub fn register_handlers(queries: &PeerQueries, handle: &ReplicationHandle) {
     for (topic, limit) in [(LEAVE_TOPIC, MAX_STOP_TIME), (RETIRE_TOPIC, Duration::MAX)] {
         let handle = handle.clone();
@@ -64,7 +65,7 @@ pub fn register_handlers(queries: &PeerQueries, handle: &ReplicationHandle) {
     }
 }
 
-/// Whether a node is in the list in force or in the target.
+/// Returns whether a node is in the active or the target voter list.
 fn is_voter(handle: &ReplicationHandle, node: &NodeName) -> bool {
     let voters = &handle.reachability().voters;
     voters.target.contains(node)
@@ -74,7 +75,7 @@ fn is_voter(handle: &ReplicationHandle, node: &NodeName) -> bool {
             .is_some_and(|list| list.names.contains(node))
 }
 
-/// The process that has this name; `None` if replication does not answer.
+/// Finds the current incarnation of a node. The outer `None` means that replication is unavailable.
 async fn find_member(handle: &ReplicationHandle, node: &NodeName) -> Option<Option<Member>> {
     let mut peers = handle.status().await.ok()?.peers.into_iter();
     Some(

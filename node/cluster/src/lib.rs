@@ -1,14 +1,14 @@
-//! What the cluster keeps, and what its nodes ask each other.
+//! The cluster's shared state, and the queries between its nodes.
 //!
-//! - [`documents`]: service definitions and settings that the cluster keeps itself
-//! - [`handover`]: keeps a drained node running while the cluster needs it
-//! - [`keys`]: the cluster's keys, changed while it runs, and the banned nodes
-//! - [`leave`]: lets a node leave the cluster when it stops
-//! - [`peer_query`]: what nodes ask each other
-//! - [`snapshot`]: keeps the sessions while the whole cluster is stopped
-//! - [`tickets`]: the interface to replication
-//! - [`vote_recovery`]: lets a voter that has restarted vote again
-//! - [`voters`]: stores and changes the voter list
+//! - [`documents`] replicates service definitions and settings.
+//! - [`handover`] keeps a drained node running while the cluster needs it.
+//! - [`keys`] manages the key ring and the banned nodes.
+//! - [`leave`] lets a node leave the cluster when it stops.
+//! - [`peer_query`] sends queries to other nodes.
+//! - [`snapshot`] preserves sessions while the whole cluster is stopped.
+//! - [`tickets`] is the interface to ticket replication.
+//! - [`vote_recovery`] lets a restarted voter vote again.
+//! - [`voters`] stores and changes the voter list.
 
 pub mod documents;
 pub mod handover;

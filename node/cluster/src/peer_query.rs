@@ -1,8 +1,8 @@
-//! Questions of one node to the others, as JSON.
+//! JSON queries between nodes.
 //!
-//! A module registers what it answers, by subject. Every node tells by gossip which subjects it knows, so a node of an older
-//! release is not asked. Promises: one subject never waits for another; a question has a time limit; whoever asks all nodes
-//! learns which of them did not answer.
+//! Modules register a handler for each topic. Every node gossips the topics that it supports, so
+//! that older releases are not queried. Queries run concurrently, each has a timeout, and a query
+//! to several nodes returns a result for each.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -19,9 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
-/// The part of the application that writes the notes.
 const GOSSIP_PREFIX: &str = "answers";
-/// Within this time gossip tells what a node answers.
+/// How long gossip may take to announce a peer's topics.
 const GOSSIP_DELAY: Duration = Duration::from_secs(1);
 
 type ResponseFuture = std::pin::Pin<Box<dyn Future<Output = Option<Vec<u8>>> + Send>>;
@@ -35,7 +34,7 @@ struct QueryEnvelope<'a> {
     query: &'a RawValue,
 }
 
-/// Asks other nodes, and answers them; cheap to clone.
+/// Sends queries to peers and handles theirs. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerQueries {
     handle: ReplicationHandle,
@@ -50,8 +49,8 @@ impl std::fmt::Debug for PeerQueries {
 }
 
 impl PeerQueries {
-    /// Asks through this node's links; a node without a network reaches nobody. Register the subjects that it answers with
-    /// [`Self::answer`], then call [`Self::start`].
+    /// Creates the client. Without `links`, every query fails. Register handlers with
+    /// [`Self::answer`], and then call [`Self::start`].
     pub fn new(handle: ReplicationHandle, links: Option<Arc<NetworkHandle>>) -> Self {
         Self {
             handle,
@@ -60,20 +59,21 @@ impl PeerQueries {
         }
     }
 
-    /// Begins to answer, also what has been asked since the start.
+    /// Starts handling queries, including those queued since startup.
     pub fn start(&self) {
         if let Some(mut incoming) = self.handle.board().take_queries() {
             let handlers = Arc::clone(&self.handlers);
             tokio::spawn(async move {
                 while let Some(query) = incoming.recv().await {
-                    // In a task of its own: an answer may take long.
+                    // Use a separate task, because a handler may be slow.
                     tokio::spawn(dispatch(Arc::clone(&handlers), query));
                 }
             });
         }
     }
 
-    /// Answers all questions about a subject from now on. A question that does not have the form `Q` gets no answer.
+    /// Registers the handler for a topic. A query that does not deserialize as `Q` gets no
+    /// response.
     pub fn register<Q, A, F>(
         &self,
         topic: &'static str,
@@ -101,7 +101,7 @@ impl PeerQueries {
         }
     }
 
-    /// The other nodes that are alive and know this subject.
+    /// Returns the live peers that support a topic.
     pub fn peers_supporting(&self, topic: &str) -> Vec<NodeName> {
         let peer_notes = self.handle.board().peer_notes();
         let supports = |notes: &GossipNotes| {
@@ -112,10 +112,10 @@ impl PeerQueries {
         supporting.map(|(node, _)| node.clone()).collect()
     }
 
-    /// Asks one node.
+    /// Sends a query to one peer.
     ///
     /// # Errors
-    /// [`PeerQueryError`].
+    /// See [`PeerQueryError`].
     pub async fn query<A: DeserializeOwned>(
         &self,
         node: &NodeName,
@@ -134,7 +134,8 @@ impl PeerQueries {
         serde_json::from_slice(&response).map_err(|_| PeerQueryError::Refused)
     }
 
-    /// The other nodes that serve and can be reached, also those that have not told yet what they know.
+    /// Returns the linked peers that are ready or draining, even if they have not announced their
+    /// topics yet.
     pub async fn reachable_peers(&self) -> Vec<NodeName> {
         let status = self.handle.status().await;
         let peers = status.map(|status| status.peers).unwrap_or_default();
@@ -152,14 +153,15 @@ impl PeerQueries {
             .collect()
     }
 
-    /// All other members, in any state.
+    /// Returns all other members, in any state.
     pub async fn peers(&self) -> Vec<NodeName> {
         let status = self.handle.status().await;
         let peers = status.map(|status| status.peers).unwrap_or_default();
         peers.into_iter().map(|peer| peer.node).collect()
     }
 
-    /// Those of [`Self::reachable_peers`] that do not know this subject. Waits a moment for gossip, because one may have just started.
+    /// Returns the reachable peers that do not support a topic. Waits briefly for gossip, in case
+    /// one has just started.
     pub async fn peers_lacking(&self, topic: &str) -> Vec<NodeName> {
         let mut gossip = self.handle.board().peer_notes();
         let mut outdated = self.reachable_peers().await;
@@ -172,12 +174,12 @@ impl PeerQueries {
                 }
             }
         };
-        // Whoever is left after this time is of an older release.
+        // Any peer that remains after the delay runs an older release.
         let _ = tokio::time::timeout(GOSSIP_DELAY, wait).await;
         outdated
     }
 
-    /// Asks several nodes at the same time.
+    /// Queries several peers concurrently.
     pub async fn query_each<A: DeserializeOwned + Send + 'static>(
         &self,
         nodes: Vec<NodeName>,
@@ -196,7 +198,7 @@ impl PeerQueries {
         tasks.join_all().await.into_iter().collect()
     }
 
-    /// Asks all other nodes that know the subject.
+    /// Queries all peers that support the topic.
     pub async fn query_all<A: DeserializeOwned + Send + 'static>(
         &self,
         topic: &'static str,
@@ -223,7 +225,7 @@ async fn dispatch(
     if let Some(pending) = pending
         && let Some(response) = pending.await
     {
-        // The other node may have given up.
+        // The peer may have timed out.
         drop(query.reply.send(response));
     }
 }

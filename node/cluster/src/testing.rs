@@ -1,6 +1,7 @@
-//! Real nodes without HTTP, for the tests of this crate and of those above it.
+//! Real nodes without HTTP, for the tests of this crate and its dependents.
 //!
-//! It is always compiled: with a feature for tests, every build would have this crate twice.
+//! This module is always compiled, because a test feature would make every build compile the crate
+//! twice.
 
 #![expect(clippy::panic, clippy::unwrap_used, reason = "only tests use it")]
 
@@ -26,7 +27,7 @@ use crate::peer_query::PeerQueries;
 use castor_config::{Config, LiveConfig};
 use castor_util::clock::{Clock, Rng};
 
-/// The nodes of one cluster.
+/// Starts the nodes of one test cluster.
 pub struct TestCluster {
     name: &'static str,
     ca: CertificateAuthority,
@@ -54,7 +55,7 @@ impl TestCluster {
         }
     }
 
-    /// Starts a node with what its folder has.
+    /// Starts a node whose state is in a subfolder of `folder`.
     pub async fn start(&mut self, name: &str, folder: &Path) -> TestClusterNode {
         let node = NodeName::parse(name).unwrap();
         let now = Clock::system().wall_ms();
@@ -117,7 +118,7 @@ impl TestCluster {
     }
 }
 
-/// It sees what the author wrote.
+/// Checks that validators receive the plaintext.
 fn validate_plaintext(changes: &[DocumentChange]) -> Result<Vec<String>, String> {
     let is_plain = |change: &DocumentChange| {
         change
@@ -149,7 +150,7 @@ impl TestClusterNode {
         self.documents.wait_until_caught_up().await;
     }
 
-    /// Whether it has learnt that another node keeps documents.
+    /// Returns whether gossip shows a peer that replicates documents.
     pub fn has_document_peer(&self) -> bool {
         let peer_notes = self.cluster.handle().board().peer_notes();
         let peer_notes = peer_notes.borrow();

@@ -1,4 +1,4 @@
-//! Carries vote reports between voters, so that one that has restarted votes again within seconds (rule 41).
+//! Exchanges vote reports, so that a restarted voter can vote again within seconds (rule 41).
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::peer_query::PeerQueries;
 
 const TOPIC: &str = "votes";
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between two rounds while this node does not vote, and while it does.
+/// The polling interval while this node cannot vote.
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -60,7 +60,7 @@ impl WireReport {
     }
 }
 
-/// Answers the other voters from now on.
+/// Registers the handler that serves vote reports to other voters.
 pub fn register_handler(queries: &PeerQueries, handle: &ReplicationHandle) {
     let handle = handle.clone();
     queries.register(TOPIC, move |from, (): ()| {
@@ -69,7 +69,7 @@ pub fn register_handler(queries: &PeerQueries, handle: &ReplicationHandle) {
     });
 }
 
-/// Fetches the reports that this node wants, until it is aborted.
+/// Fetches the reports that the engine needs. Runs until it is aborted.
 pub async fn run(queries: PeerQueries, handle: ReplicationHandle) {
     loop {
         let status = handle.status().await.ok();
@@ -95,7 +95,7 @@ async fn fetch_reports(queries: &PeerQueries, handle: &ReplicationHandle, voters
     let responses = queries.query_each::<Option<WireReport>>(voters, TOPIC, &(), TIMEOUT);
     for (from, response) in responses.await {
         if let Some(report) = response.ok().flatten().and_then(WireReport::decode) {
-            // A report that is not taken is asked for again.
+            // A rejected report is requested again.
             let _ = handle.recover_votes(from, report).await;
         }
     }

@@ -14,21 +14,22 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct StillLoadingError;
 
 impl Documents {
-    /// The digest of the documents that a node has to apply. The other kinds change often, and are read when they are needed.
+    /// Returns the digest of the documents that a node must apply. The other kinds change often,
+    /// and are read on demand.
     pub fn configuration_digest(&self) -> u128 {
         let versions = self.0.versions.read();
         versions.digest_without(&[SECOND_FACTOR, CONSENT, NAME_IDS, GENERATIONS])
     }
 
-    /// Records that the documents with this [`Self::configuration_digest`] are in force.
+    /// Records that the documents with this [`Self::configuration_digest`] have been applied.
     pub fn mark_applied(&self, digest: u128) {
         self.0.applied.send_replace(Some(digest));
     }
 
-    /// Waits a limited time until all stored documents are in force on this node.
+    /// Waits until this node has applied all stored documents.
     ///
     /// # Errors
-    /// [`StillLoadingError`]: the time is over.
+    /// [`StillLoadingError`] after a timeout.
     pub async fn wait_until_applied(&self) -> Result<(), StillLoadingError> {
         let mut applied = self.0.applied.subscribe();
         let current = applied.wait_for(|digest| *digest == Some(self.configuration_digest()));

@@ -1,4 +1,4 @@
-//! Creates, stores and rotates the data keys, which encrypt the secrets among the documents.
+//! Creates, stores and rotates the data keys, which encrypt secret documents.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::secrets::{self, ACTIVATION_DELAY_MS, DATA_KEY, is_secret};
 use super::{DocumentChange, DocumentChangeError, Documents, LocalDocuments, Precondition};
 
 impl LocalDocuments {
-    /// The keys of the cluster's ring that wrap the stored data keys.
+    /// Returns the ids of the cluster keys that wrap the stored data keys.
     pub(crate) fn wrapping_keys(&self) -> Vec<KeyId> {
         self.versions()
             .read()
@@ -21,8 +21,9 @@ impl LocalDocuments {
 }
 
 impl Documents {
-    /// Adds a data key, wrapped by the current key of `ring`, and returns it once it encrypts. Does nothing if there are no secrets,
-    /// or if the newest data key is younger than `exposed_until`. Older keys stay, for existing secrets and for backups.
+    /// Adds a data key, wrapped by the current key of `ring`, and returns its id once it is active.
+    /// Does nothing if there are no secrets, or the newest data key was created after
+    /// `exposed_until`. Older keys are kept for existing secrets and backups.
     #[boxed]
     pub(crate) async fn rotate_data_key(
         &self,
@@ -49,7 +50,7 @@ impl Documents {
         Ok(Some(key.id()))
     }
 
-    /// Seals what is secret. The first secret of all makes the data key.
+    /// Seals the content of secret documents. Creates the first data key if there is none.
     pub(super) async fn seal_secrets(
         &self,
         mut changes: Vec<DocumentChange>,
@@ -75,7 +76,7 @@ impl Documents {
         Ok(changes)
     }
 
-    /// Stores data keys, wrapped by the current key of this ring, on all nodes.
+    /// Wraps data keys with the current key of `ring`, and stores them on all nodes.
     pub(super) async fn store_data_keys(
         &self,
         keys: &[ClusterKey],
@@ -100,11 +101,11 @@ impl Documents {
         Ok(())
     }
 
-    /// Wraps the data keys anew whose wrapping key `is_leaving` the ring, or is no longer to be used. The current key of `ring`
-    /// wraps them from now on.
+    /// Rewraps the data keys whose wrapping key `is_retiring`, using the current key of `ring`.
     ///
     /// # Errors
-    /// [`DocumentChangeError::Disk`]: a key that is leaving is still needed.
+    /// [`DocumentChangeError::Disk`] if they cannot be stored. The retiring key is then still
+    /// needed.
     pub async fn rewrap_data_keys(
         &self,
         ring: &KeyRing,
@@ -116,7 +117,7 @@ impl Documents {
             (new, self.0.vault.wrapped_by(&versions, is_retiring))
         };
         if !new.is_empty() {
-            // Whoever uses secrets can open them now.
+            // Notify subscribers, because more secrets can be decrypted now.
             self.0.changed.send_modify(|_| {});
         }
         if keys.is_empty() {
@@ -125,7 +126,7 @@ impl Documents {
         self.store_data_keys(&keys, ring).await
     }
 
-    /// Opens the data keys that have come from the disk or from other nodes.
+    /// Unwraps any new data keys from disk or from peers.
     pub(super) fn load_data_keys(&self) {
         let versions = self.0.versions.read();
         let ring = self.0.handle.keyring();

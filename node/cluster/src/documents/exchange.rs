@@ -1,8 +1,8 @@
-//! What nodes tell each other about their documents.
+//! Synchronizes documents between nodes.
 //!
-//! A new version goes to all nodes at once. Besides, each node publishes the digest of its versions by gossip, and a node that
-//! sees another digest asks for what it lacks. So a node that was away, or started from an empty disk, has everything a
-//! moment later, whoever is left.
+//! A new version is pushed to all peers immediately. In addition, each node gossips the digest of
+//! its versions, and a node that sees a different digest pulls what it lacks. A node that was down
+//! or has an empty disk therefore catches up from any remaining peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -19,58 +19,54 @@ use tokio::time::{sleep, timeout};
 use super::{DocumentChange, Documents, batch_timeout};
 use castor_util::clock::timer_now;
 
-/// The subject of the questions, and the part of the application that writes the notes.
+/// The topic of document queries, and the prefix of the gossip keys.
 pub(super) const TOPIC: &str = "documents";
 
-/// Most bytes of versions in one message, besides the last one. In the message they are up to twice as long.
+/// One version may exceed this limit. Escaping can double the size of the message.
 const MAX_BATCH_BYTES: usize = 512 << 10;
-/// Most documents in one part of a summary.
 const SUMMARY_PAGE_SIZE: usize = 5_000;
-/// How long a node may take to read its versions.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a node that differs is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// After so many rounds a difference is more than a change on its way.
+/// A difference that lasts for more rounds is not just a change in transit.
 const GRACE_ROUNDS: u32 = 4;
-/// How long a node that starts waits for all others. After this, one of them is enough, or what is on its own disk.
+/// How long a starting node waits for all peers. After that, one peer or its own disk is enough.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What another node has given to one that starts.
+/// The result of the initial sync with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerSync {
-    /// All its documents.
     Complete,
-    /// An older release has none.
+    /// The peer runs a release without documents.
     Unsupported,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DocumentQuery {
-    /// Could you take these?
+    /// Validates changes without storing them.
     #[serde(rename = "judge")]
     Validate(Vec<DocumentChange>),
-    /// Keep these versions.
+    /// Stores versions.
     #[serde(rename = "take")]
     Store(Vec<String>),
-    /// Which documents do you have?
+    /// Lists the digests of all documents.
     Summary,
-    /// The same for the next ones after this. An older release does not know this question.
+    /// Lists one page of digests, starting after this id. Older releases do not support it.
     SummaryAfter(Option<DocumentId>),
-    /// Give me all versions of these, without the first ones, which I have got already.
+    /// Returns all versions of these documents, skipping the given number already received.
     #[serde(rename = "give")]
     Fetch(Vec<DocumentId>, usize),
-    /// Releases before 0.3 do not know this question.
+    /// Not supported before release 0.3.
     VoterState,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DocumentReply {
-    /// What the author should know, or why not.
+    /// The warnings, or the reason for rejection.
     #[serde(rename = "judged")]
     Validated(Result<Vec<String>, String>),
-    /// They are on the disk, or why not.
+    /// The error, if the versions were not written to disk.
     #[serde(rename = "taken")]
     Stored(Option<String>),
     /// Each document with the digest of its versions.
@@ -85,7 +81,7 @@ pub(super) enum DocumentReply {
     },
 }
 
-/// Cuts a list into pieces that fit a message.
+/// Splits a list into batches that fit in a message.
 pub(super) fn batches<T>(mut items: &[T], size: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let mut batches = Vec::new();
     while !items.is_empty() {
@@ -131,7 +127,7 @@ impl Documents {
             }
             DocumentQuery::Fetch(ids, skip) => {
                 let stored = self.0.versions.read();
-                // Of each document the version in force comes first.
+                // Send the latest version of each document first.
                 let versions = ids.iter().flat_map(|id| stored.history(id).iter().rev());
                 let mut versions = versions.skip(skip).peekable();
                 let (mut texts, mut bytes) = (Vec::new(), 0);
@@ -152,7 +148,7 @@ impl Documents {
         DocumentReply::Summary(page.take(limit).collect())
     }
 
-    /// Takes versions of another node. Returns why they are not on the disk, if they are not.
+    /// Stores versions from a peer. Returns the disk error if they could not be persisted.
     pub(super) async fn store_received(
         &self,
         texts: &[String],
@@ -169,7 +165,8 @@ impl Documents {
         Ok(written.err())
     }
 
-    /// Gives new versions to all other nodes. Returns those that have stored them, and those that have not yet.
+    /// Pushes new versions to all peers. Returns the peers that stored them, and those that did
+    /// not.
     pub(super) async fn replicate(
         &self,
         versions: &[DocumentVersion],
@@ -193,15 +190,13 @@ impl Documents {
         (stored_on.collect(), missing.into_iter().collect())
     }
 
-    /// Tells the other nodes the digest of its versions.
     pub(super) fn publish_digest(&self) {
         let digest = format!("{:x}", self.0.versions.read().digest());
         let notes = GossipNotes::from([("digest".to_owned(), digest)]);
-        // Cannot fail: both are short.
+        // Cannot fail, because key and value are short.
         let _ = self.0.handle.board().publish(TOPIC, &notes);
     }
 
-    /// The nodes with other documents than this one.
     fn peers_with_other_digest(
         &self,
         peer_notes: &BTreeMap<NodeName, GossipNotes>,
@@ -213,13 +208,14 @@ impl Documents {
         peers.map(|(node, _)| node.clone()).collect()
     }
 
-    /// The nodes that have had other documents than this one for some seconds, although both can be reached.
+    /// Returns the reachable peers whose documents have differed from this node's for several
+    /// seconds.
     pub fn diverged_peers(&self) -> Vec<NodeName> {
         let differing = self.0.differing.lock();
         differing.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Notes the nodes that differ although they were asked again and again.
+    /// Records the peers that still differ after repeated syncs.
     fn record_diverged(&self, rounds: &BTreeMap<NodeName, u32>) {
         let persistent = rounds.iter().filter(|(_, rounds)| **rounds > GRACE_ROUNDS);
         let nodes: Vec<NodeName> = persistent.map(|(node, _)| node.clone()).collect();
@@ -231,7 +227,7 @@ impl Documents {
             .unwrap_or_else(PoisonError::into_inner) = nodes;
     }
 
-    /// Keeps the versions in step with those of the other nodes.
+    /// Runs the initial sync, and then pulls from any peer whose digest differs.
     pub(super) async fn run_anti_entropy(self) {
         self.catch_up().await;
         self.0.caught_up.send_replace(true);
@@ -249,14 +245,14 @@ impl Documents {
                     tracing::debug!(%node, "cannot compare documents: {error:#}");
                 }
             }
-            // A change reaches the other nodes faster than the digest that tells of it.
+            // A pushed change arrives before the gossip with its digest.
             let delay = if differing.is_empty() {
                 Duration::MAX
             } else {
                 RETRY_INTERVAL
             };
             match timeout(delay, peer_notes.changed()).await {
-                // The node stops.
+                // The node is shutting down.
                 Ok(Err(_)) => return,
                 Ok(Ok(())) => sleep(RETRY_INTERVAL / 4).await,
                 Err(_) => {}
@@ -264,13 +260,13 @@ impl Documents {
         }
     }
 
-    /// Takes what the other nodes have, before this one serves.
+    /// Copies the peers' documents before this node serves requests.
     async fn catch_up(&self) {
         let announced = self.collect_digests_until_bootstrapped().await;
         let has_local = !self.0.versions.read().is_empty();
         let (started, mut synced) = (timer_now(), BTreeMap::new());
         for round in 0.. {
-            // Every linked node, because gossip may not have told yet which of them have documents.
+            // Query every linked peer, because gossip may not yet show which ones have documents.
             let status = self.0.handle.status().await;
             let peers = status.map(|status| status.peers).unwrap_or_default();
             let linked = peers.into_iter().filter(|peer| peer.link);
@@ -327,8 +323,8 @@ impl Documents {
         }
     }
 
-    /// Returns once other peers have supplied exactly the documents that a silent peer announced. The link to a killed
-    /// process lasts for seconds.
+    /// Returns once other peers have supplied exactly the documents that an unresponsive peer
+    /// announced. The link to a killed process lingers for seconds.
     async fn wait_for_digest(&self, node: &NodeName, mut announced: Option<u128>) {
         loop {
             sleep(RETRY_INTERVAL / 2).await;
@@ -348,9 +344,9 @@ impl Documents {
         }
     }
 
-    /// What another node has given; `None` if it has to be asked again.
+    /// Copies all documents of a peer. Returns `None` if this must be retried.
     ///
-    /// *Security*: without its record, somebody with a second factor would look like somebody without.
+    /// *Security*: a user whose MFA record is missing would appear to have no second factor.
     async fn initial_sync_from(&self, node: &NodeName, round: u32) -> Option<PeerSync> {
         let fetched = timeout(FETCH_TIMEOUT, self.sync_from(node)).await;
         let error = match fetched {
@@ -358,7 +354,7 @@ impl Documents {
             Ok(Err(error)) => error,
             Err(_) => anyhow::anyhow!("it takes longer than {} s", FETCH_TIMEOUT.as_secs()),
         };
-        // Gossip has told by then what it answers.
+        // After the grace rounds, gossip has shown which topics the peer supports.
         let is_older = match error.downcast_ref() {
             Some(PeerQueryError::NoLink) => true,
             Some(PeerQueryError::Refused) => {
@@ -370,7 +366,8 @@ impl Documents {
         is_older.then_some(PeerSync::Unsupported)
     }
 
-    /// Takes what another node has and this one lacks. Returns why some of it is not on the disk.
+    /// Pulls the versions that this node lacks. Returns the disk error if some could not be
+    /// persisted.
     pub(super) async fn sync_from(&self, node: &NodeName) -> anyhow::Result<Option<DiskError>> {
         let mut disk_error = None;
         let queries = &self.0.queries;
@@ -398,7 +395,7 @@ impl Documents {
         }
     }
 
-    /// Takes the documents of a summary that this node lacks.
+    /// Pulls the documents whose digests in `summary` differ from the local ones.
     async fn fetch_differing(
         &self,
         node: &NodeName,

@@ -1,12 +1,14 @@
-//! The documents that the cluster keeps itself: service definitions and settings.
+//! Replicates the cluster's documents, such as service definitions and settings.
 //!
-//! Every node has all of them, on its disk and in memory. Promises: a change that was answered is on the disks of this node
-//! and of another one that is alive, if there is one; a change that one of the nodes cannot take is refused before any of
-//! them has it; an author who has not seen the latest version is told so; nothing that was deleted comes back.
+//! Every node has all documents, on disk and in memory. A change is validated by the reachable
+//! nodes before any of them stores it, and fails if its author has not seen the latest version.
+//! Once acknowledged, it is on the disk of this node and of a live peer, if there is one. Deleted
+//! documents never reappear.
 //!
-//! `castor-documents` has the versions, their order and the disk, [`mod@exchange`] what nodes tell each other, [`mod@quorum`]
-//! what needs a majority, [`mod@restore`] puts a backup in force, [`mod@secrets`] seals what must not lie open on a disk. [`saml_key`] and
-//! [`name_ids`] have the form of documents that several modules read.
+//! Versioning and storage are in `castor-documents`. [`mod@exchange`] synchronizes nodes,
+//! [`mod@quorum`] adds majority reads and writes, [`mod@restore`] applies backups, and
+//! [`mod@secrets`] seals secret documents. [`saml_key`] and [`name_ids`] define document formats
+//! that several crates use.
 
 mod applied;
 mod data_keys;
@@ -56,107 +58,107 @@ pub use secrets::{
     is_secret,
 };
 
-/// The kind of service definitions; the key is the id.
+/// The document kind for service definitions, keyed by service id.
 pub const SERVICE: &str = "service";
-/// The kind of settings; the key is that of the configuration.
+/// The document kind for settings, keyed by setting name.
 pub const SETTING: &str = "setting";
 
-/// The kind of the one document that says when services were disabled or deleted.
+/// The kind of the single document that records when services were disabled or deleted.
 pub const GENERATIONS: &str = "generations";
 
-/// How long a change waits for the other nodes. A node that is slower gets it later.
+/// How long a change waits for a peer. A slower peer receives it later.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same for so many changes at once, which the others have to read.
+/// Extends the timeout by the time that a peer needs to parse a batch.
 fn batch_timeout(changes: usize) -> Duration {
     PEER_TIMEOUT + Duration::from_millis(changes as u64)
 }
 
-/// How many versions of a document are kept. Of a data key only the latest: keys that the ring has removed wrap the others.
-/// What was fetched can be fetched again.
+/// Returns the history length for a document kind. Old versions of a data key are wrapped by keys
+/// that have left the ring, and metadata can be fetched again.
 fn versions_kept(kind: &str) -> usize {
     match kind {
         DATA_KEY | GENERATIONS => 1,
-        // What somebody removed must not come back.
+        // Removed personal data must not be restorable.
         SECOND_FACTOR | NAME_IDS | CONSENT => 1,
         SAML_METADATA => 2,
         _ => 50,
     }
 }
 
-/// What an author saw before the change.
+/// The state that a document must be in for a change to apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Precondition {
-    /// It does not matter.
+    /// No condition.
     Any,
-    /// There was no such document.
+    /// The document does not exist.
     #[serde(rename = "nothing")]
     Absent,
-    /// This version.
+    /// This version is the latest.
     Version(VersionStamp),
 }
 
-/// A wanted change.
+/// A requested change to one document.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct DocumentChange {
     /// The document.
     pub id: DocumentId,
-    /// What it is to say, plain; `None` deletes it.
+    /// The new content in plaintext, or `None` to delete the document.
     pub content: Option<String>,
-    /// What the author saw.
+    /// The state on which the author based the change.
     #[serde(rename = "seen")]
     pub precondition: Precondition,
 }
 
-/// Without the content: it may be a secret.
+/// Omits the content, which may be secret.
 impl std::fmt::Debug for DocumentChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "DocumentChange({}, {:?})", self.id, self.precondition)
     }
 }
 
-/// A change that was made.
+/// The result of a successful commit.
 #[derive(Clone, Debug, Default)]
 pub struct SavedChanges {
-    /// The new versions; none for what said the same before.
+    /// The new versions. Unchanged documents get none.
     pub versions: Vec<DocumentVersion>,
-    /// The other nodes that have them on their disks.
+    /// The peers that have stored them.
     pub stored_on: Vec<NodeName>,
-    /// The other nodes that get them as soon as they can be reached.
+    /// The peers that will receive them once they are reachable.
     pub pending_on: Vec<NodeName>,
-    /// What the author should know, such as a file of a node that counts more.
+    /// Warnings for the author, for example about a file that overrides the change.
     pub notes: Vec<String>,
 }
 
-/// Why a change was not made. Nothing has changed then, on any node.
+/// Why a change was rejected. No node has stored any part of it.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DocumentChangeError {
-    /// This node has yet to learn what the others have.
+    /// This node has not caught up with its peers, or has no quorum.
     #[error(
         "this node has not synchronized with its peers yet, or has no MFA quorum for a change of factors: try again in a moment, or on another \
          node"
     )]
     NotReady,
-    /// Nodes of an older release would not have it.
+    /// These nodes run a release that does not store documents.
     #[error("{} of a release that keeps no documents: upgrade {} first", list_with_verb(.0), pronoun(.0))]
     OutdatedPeers(Vec<NodeName>),
-    /// Somebody else was faster.
+    /// Another author has changed the document in the meantime.
     #[error("{} has changed this in the meantime: review that version, then try again", .0.author())]
     Conflict(Box<DocumentVersion>),
-    /// The document was deleted, or never there.
+    /// The document was deleted, or never existed.
     #[error("this document no longer exists: it has been deleted")]
     NotFound,
-    /// It is wrong.
+    /// The change failed validation on this node.
     #[error("{0}")]
     Rejected(String),
-    /// Another node cannot take it.
+    /// The change failed validation on a peer.
     #[error("{0} rejects this (if it runs an older release, upgrade it first): {1}")]
     RejectedByPeer(NodeName, String),
-    /// It is no document.
+    /// The document's name or size is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidVersionError),
-    /// The disk does not take it.
+    /// The write to disk failed.
     #[error("not saved: {0}")]
     Disk(#[from] DiskError),
 }
@@ -174,11 +176,12 @@ fn pronoun(nodes: &[NodeName]) -> &'static str {
     if nodes.len() == 1 { "it" } else { "them" }
 }
 
-/// Says what is wrong with changes of one kind, for this node; or else what their author should know.
+/// Validates the changes to one kind of document on this node. Returns warnings, or the reason for
+/// rejecting them.
 pub type ChangeValidator =
     Arc<dyn Fn(&[DocumentChange]) -> Result<Vec<String>, String> + Send + Sync>;
 
-/// The documents on the disk of this node, before it has joined the others.
+/// The documents on this node's disk, before replication starts.
 pub struct LocalDocuments {
     store: DocumentStore,
     loaded: DiskContents,
@@ -191,22 +194,22 @@ impl std::fmt::Debug for LocalDocuments {
 }
 
 impl LocalDocuments {
-    /// Reads them.
+    /// Opens the store and loads all documents.
     ///
     /// # Errors
-    /// The disk cannot be read, or has something else.
+    /// Fails if the store cannot be read, or belongs to another program, cluster or release.
     pub fn open(folder: &Path, cluster: &str, now_ms: u64) -> Result<Self, DiskError> {
         let disk = SqliteDisk::new(folder, cluster, now_ms);
         let (store, loaded) = DocumentStore::open(Box::new(disk), versions_kept)?;
         Ok(Self { store, loaded })
     }
 
-    /// The documents.
+    /// Returns the documents.
     pub fn versions(&self) -> &SharedVersions {
         self.store.versions()
     }
 
-    /// What an operator has to mend, one line for each problem.
+    /// Describes the storage problems that need an operator's attention, one per line.
     pub fn problems(&self) -> Option<String> {
         let DiskContents {
             unreadable,
@@ -243,26 +246,26 @@ struct DocumentsInner {
     queries: PeerQueries,
     validators: RwLock<BTreeMap<&'static str, ChangeValidator>>,
     transition_check: TransitionCheck,
-    /// Held during a change, so that two authors at one node see each other.
+    /// Serializes changes, so that concurrent authors at one node see each other's versions.
     write_lock: tokio::sync::Mutex<()>,
-    /// The digest of the present versions.
+    /// The digest of the current versions.
     changed: watch::Sender<u128>,
     /// See [`Documents::mark_applied`].
     applied: watch::Sender<Option<u128>>,
-    /// Whether this node has what the others had when it started.
+    /// Whether the initial sync with the peers is complete.
     caught_up: watch::Sender<bool>,
-    /// The nodes that have had other documents for a while, and their number for Prometheus.
+    /// The peers whose documents have differed for several seconds.
     differing: Mutex<Vec<NodeName>>,
     differing_nodes: IntGauge,
 }
 
-/// What [`Documents`] work with.
+/// The dependencies of [`Documents`].
 pub struct DocumentsDeps {
-    /// What was on the disk.
+    /// The documents loaded from disk.
     pub stored: LocalDocuments,
     /// The replica.
     pub handle: ReplicationHandle,
-    /// Asks the other nodes.
+    /// Sends queries to peers.
     pub queries: PeerQueries,
     /// The source of keys for secrets.
     pub rng: Rng,
@@ -281,10 +284,10 @@ impl std::fmt::Debug for Documents {
 }
 
 impl Documents {
-    /// Begins to exchange documents with the other nodes.
+    /// Starts replicating documents.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if the metric is already registered.
     pub fn start(parts: DocumentsDeps, registry: &Registry) -> prometheus::Result<Self> {
         let DocumentsDeps {
             stored,
@@ -328,7 +331,7 @@ impl Documents {
         Ok(this)
     }
 
-    /// What judges changes of this kind from now on.
+    /// Registers the validator for a document kind.
     pub fn set_validator(&self, kind: &'static str, validator: ChangeValidator) {
         let mut validators = self
             .0
@@ -342,15 +345,16 @@ impl Documents {
         (self.0.handle.clone(), self.0.queries.clone())
     }
 
-    /// All documents.
+    /// Returns all documents.
     pub fn versions(&self) -> &SharedVersions {
         &self.0.versions
     }
 
-    /// What a version says, plain: only for code that uses the document, never for a page, a log or an answer.
+    /// Returns a version's content, decrypted if it is secret. Never put the result in a page, a
+    /// log or a response.
     ///
     /// # Errors
-    /// It is a secret, and this node does not have its key, or the disk has changed it.
+    /// Fails if this node lacks the data key, or the ciphertext is corrupt.
     pub fn plaintext(
         &self,
         version: &DocumentVersion,
@@ -373,27 +377,27 @@ impl Documents {
         }
     }
 
-    /// Waits until this node has what the others had when it started.
+    /// Waits until the initial sync with the peers is complete.
     pub async fn wait_until_caught_up(&self) {
         let mut caught_up = self.0.caught_up.subscribe();
-        // The sender lives as long as this.
+        // Cannot fail, because `self` owns the sender.
         let _ = caught_up.wait_for(|caught_up| *caught_up).await;
     }
 
-    /// Whether this node has what the others had when it started.
+    /// Returns whether the initial sync with the peers is complete.
     pub fn is_caught_up(&self) -> bool {
         *self.0.caught_up.borrow()
     }
 
-    /// Tells of every change.
+    /// Returns a receiver that is notified of every change.
     pub fn subscribe(&self) -> watch::Receiver<u128> {
         self.0.changed.subscribe()
     }
 
-    /// Makes changes, all or none.
+    /// Validates, stores and replicates changes atomically.
     ///
     /// # Errors
-    /// [`DocumentChangeError`].
+    /// See [`DocumentChangeError`].
     #[boxed]
     pub async fn commit(
         &self,
@@ -421,10 +425,11 @@ impl Documents {
         })
     }
 
-    /// What an author should know of changes without secrets. Changes nothing.
+    /// Validates changes without storing them, and returns the warnings. They must not contain
+    /// secrets.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: [`Self::commit`] would be refused, too.
+    /// Returns the error that [`Self::commit`] would return.
     #[boxed]
     pub async fn dry_run(
         &self,
@@ -435,7 +440,7 @@ impl Documents {
             .await
     }
 
-    /// What all nodes note about changes in which secrets are sealed.
+    /// Collects the warnings of all nodes. Secrets must already be sealed.
     async fn validate_on_all_nodes(
         &self,
         changes: &[DocumentChange],
@@ -448,7 +453,6 @@ impl Documents {
         Ok(notes)
     }
 
-    /// Whether this node knows what it changes.
     fn check_ready(&self) -> Result<(), DocumentChangeError> {
         match self.0.handle.readiness() {
             Readiness::Ready | Readiness::Draining => Ok(()),
@@ -456,7 +460,7 @@ impl Documents {
         }
     }
 
-    /// The changes that change something.
+    /// Drops the changes that have no effect, and checks the preconditions of the others.
     fn effective_changes(
         &self,
         changes: Vec<DocumentChange>,
@@ -467,7 +471,7 @@ impl Documents {
             let latest = versions.latest(&change.id);
             let current = latest.and_then(DocumentVersion::content_uncached);
             let current = current.as_deref();
-            // The same form sent twice changes nothing.
+            // Submitting the same form twice is not a conflict.
             let is_same = match (current, &change.content) {
                 (None, None) => true,
                 (Some(current), Some(proposed)) => {
@@ -494,14 +498,14 @@ impl Documents {
         Ok(proposed)
     }
 
-    /// Judges on a thread that serves no requests: thousands of definitions take a while.
+    /// Validates on a blocking thread, because thousands of definitions take a while.
     async fn validate_locally(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
         let (this, changes) = (self.clone(), changes.to_vec());
         let task = tokio::task::spawn_blocking(move || this.run_validators(&changes));
         task.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Whether this node could take the changes, in which secrets are sealed.
+    /// Unseals the changes, and passes them to the validator for their kind.
     fn run_validators(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
         let mut notes = Vec::new();
         let validators = self
@@ -538,7 +542,6 @@ impl Documents {
         Ok(notes)
     }
 
-    /// What the other nodes say.
     async fn validate_on_peers(
         &self,
         changes: &[DocumentChange],
@@ -567,7 +570,7 @@ impl Documents {
                 {
                     outdated.push(node);
                 }
-                // A node that cannot be asked learns of the change later, and reports what it cannot take.
+                // An unreachable peer receives the change later, and reports any problem then.
                 _ => {}
             }
         }
@@ -610,7 +613,8 @@ impl Documents {
         Ok(written)
     }
 
-    /// Serves what the others have even if the disk takes nothing.
+    /// Keeps received versions in memory if the store is read-only, so that the node can still
+    /// serve them.
     fn keep_in_memory(&self, versions: &[DocumentVersion]) {
         let mut store = self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
         if store.write_error().is_some() {
@@ -630,7 +634,7 @@ impl Documents {
     }
 }
 
-/// A version, for people and programs.
+/// Converts a version for the API, with secret content masked.
 pub fn describe_version(version: &DocumentVersion) -> DocumentVersionInfo {
     let content = version.content();
     let is_secret = is_secret(&version.id().kind);

@@ -1,9 +1,9 @@
-//! The persistent names that another identity provider has given out, by which SAML applications know people.
+//! Persistent SAML `NameID`s imported from another IdP.
 //!
-//! A document has those of some people, at all applications. So 100,000 names need few documents, and one small document
-//! answers a question. Promises: the same names make the same documents, in whatever order they come; spellings of a user name
-//! that differ only in case have one persistent name. It does not remember the names that have ended: an older export gives
-//! them out again.
+//! Users are sharded over 256 documents by a hash of their name, so 100,000 ids need few documents
+//! and a lookup reads only a small one. The documents do not depend on the order of import. User
+//! names that differ only in case share one entry. Revoked ids are not recorded, so importing an
+//! older export restores them.
 
 use std::collections::BTreeMap;
 
@@ -15,54 +15,54 @@ use super::{DocumentChange, DocumentChangeError, Documents, Precondition};
 use castor_util::boxed;
 use castor_util::clock::Rng;
 
-/// The kind of the documents; the key says whose names they have. An older release refuses it, because its nodes would give
-/// applications other names.
+/// The document kind, keyed by shard. Older releases reject it, because they would send SPs
+/// different ids.
 pub const NAME_IDS: &str = "saml-name-ids";
 
-/// Longest persistent name, as the standard has it, and longest name of a person.
+/// The SAML limit for a persistent id. It is also applied to user names.
 const MAX_NAME_BYTES: usize = 256;
-/// Longest entity id, as the standard has it.
+/// The limit in the SAML specification.
 const MAX_ENTITY_ID_BYTES: usize = 1024;
 
-/// By entity id.
+/// Keyed by entity id.
 type NameIdShard = BTreeMap<String, NameIdsByUser>;
-/// By user name without case.
+/// Keyed by case-folded user name.
 type NameIdsByUser = BTreeMap<String, StoredNameId>;
 
-/// The persistent name of a person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredNameId {
     id: String,
-    /// The user name as written, if it has upper case.
+    /// The original user name, if it has uppercase letters.
     #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
     exact_name: Option<String>,
 }
 
-/// What another identity provider knew of a person at one application.
+/// A user's persistent id at one SP, as exported by another IdP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedNameId {
-    /// The entity id.
+    /// The SP's entity id.
     #[serde(rename = "application")]
     pub entity_id: String,
-    /// The user name. Documents have it without case.
+    /// The user name. It is case-folded for storage.
     #[serde(rename = "person")]
     pub user: String,
-    /// The same as written, if it has upper case. The endpoint fills it in.
+    /// The original user name, if it has uppercase letters. Set by the endpoint.
     #[serde(skip)]
     pub exact_name: Option<String>,
-    /// The persistent name; `None` if all have ended. Then the person gets a random one, as from a Shibboleth identity provider.
+    /// The persistent id. If all were revoked, this is `None` and the user gets a random id, as in
+    /// Shibboleth.
     pub name: Option<String>,
-    /// Those that have ended.
+    /// The revoked ids.
     #[serde(rename = "ended", default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,
 }
 
 impl ImportedNameId {
-    /// Why this cannot be stored.
+    /// Checks that the entry can be stored.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if a value is empty, too long or has control characters.
     pub fn validate(&self) -> Result<(), String> {
         let fits = |text: &str, max_len: usize| {
             (1..=max_len).contains(&text.len()) && !text.contains(char::is_control)
@@ -85,29 +85,27 @@ impl ImportedNameId {
     }
 }
 
-/// What becomes of names.
+/// What to do with a list of persistent ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameIdAction {
-    /// They are taken over.
+    /// Store them.
     Import,
-    /// They are forgotten.
+    /// Delete them.
     Remove,
 }
 
-/// What an import changes.
 #[derive(Debug, Default)]
 struct NameIdImportPlan {
-    /// The documents that differ.
     changes: Vec<DocumentChange>,
-    /// How many names differ from before, or are gone.
+    /// The number of ids that are added, changed or removed.
     changed: usize,
 }
 
 impl Documents {
-    /// Takes names over, or forgets them; a trial changes nothing. Returns how many differ from before.
+    /// Imports or removes persistent ids, and returns how many changed. A dry run only counts them.
     ///
     /// # Errors
-    /// [`DocumentChangeError`].
+    /// See [`DocumentChangeError`].
     #[boxed]
     pub async fn import_name_ids(
         &self,
@@ -116,7 +114,7 @@ impl Documents {
         author: &str,
     ) -> Result<usize, DocumentChangeError> {
         let this = self.clone();
-        // It reads and writes some megabytes of text.
+        // Planning parses and serializes megabytes of JSON.
         let task = tokio::task::spawn_blocking(move || {
             let versions = this.versions().read();
             plan_import(&versions, entries, action, &this.0.rng)
@@ -130,17 +128,17 @@ impl Documents {
     }
 }
 
-/// The document with the names of a person, whose user name is without case here and below.
+/// Returns the document for a user. All functions here expect case-folded user names.
 pub fn shard_id(user: &str) -> DocumentId {
     let digest = blake3::hash(user.as_bytes());
     let first = digest.as_bytes().first().copied().unwrap_or_default();
     DocumentId::new(NAME_IDS, format!("{first:02x}"))
 }
 
-/// Reads a document.
+/// Checks the content of a document.
 ///
 /// # Errors
-/// Why it has no names.
+/// Fails if it cannot be parsed.
 pub fn validate_shard(content: &str) -> Result<(), String> {
     parse(content).map(drop)
 }
@@ -149,13 +147,13 @@ fn parse(content: &str) -> Result<NameIdShard, String> {
     serde_json::from_str(content).map_err(|error| error.to_string())
 }
 
-/// The document of a person, to look into after the versions are free for others again.
+/// Returns a user's document, so that the caller can release the lock before parsing it.
 pub fn find_shard(versions: &VersionSet, user: &str) -> Option<DocumentVersion> {
     versions.latest(&shard_id(user)).cloned()
 }
 
-/// The persistent name of a person at an application. Where upper and lower case matter, `written` is the user
-/// name as it is written, and no other spelling has the name.
+/// Returns a user's persistent id at an SP. If `exact_name` is given, the imported user name must
+/// also match it in case.
 pub fn find_name_id(
     document: &DocumentVersion,
     entity_id: &str,
@@ -169,7 +167,7 @@ pub fn find_name_id(
         .then_some(stored.id)
 }
 
-/// The user name for which a NameID was imported, with its case.
+/// Returns the user name, in its original case, for which an id was imported.
 pub fn find_owner(document: &DocumentVersion, entity_id: &str, key: &str) -> Option<String> {
     let stored = read_stored(document, entity_id, key)?;
     Some(stored.exact_name.unwrap_or_else(|| key.to_owned()))
@@ -182,7 +180,7 @@ fn read_stored(document: &DocumentVersion, entity_id: &str, key: &str) -> Option
     users.remove(key)
 }
 
-/// The changes that make the wish come true, or which name cannot be stored.
+/// Computes the document changes for an import or removal. Fails on the first invalid entry.
 fn plan_import(
     versions: &VersionSet,
     entries: Vec<ImportedNameId>,
@@ -228,7 +226,7 @@ fn plan_import(
     Ok(plan)
 }
 
-/// Whether the person has another name than before.
+/// Stores an entry, and returns whether it changed.
 fn set_name(users: &mut NameIdsByUser, entry: &ImportedNameId, rng: &Rng) -> bool {
     let previous = users.get(&entry.user);
     let id = match (&entry.name, previous) {
@@ -332,7 +330,7 @@ mod tests {
         assert_eq!(find_as(&versions, Some("Jane")).as_deref(), Some("A"));
         assert_eq!(find_as(&versions, Some("jane")), None);
         assert_eq!(find_as(&versions, None).as_deref(), Some("A"));
-        // The later spelling replaces the earlier one, so nobody has two.
+        // The later spelling replaces the earlier one, so a user never has two ids.
         apply(
             &mut versions,
             vec![imported("jane", Some("B"), &[])],

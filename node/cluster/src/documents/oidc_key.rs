@@ -1,4 +1,4 @@
-//! What a document has that keeps a key of the OpenID Connect provider.
+//! The document format of an OIDC signing key.
 
 use castor_signing::PrivateKey;
 use serde::{Deserialize, Serialize};
@@ -6,15 +6,15 @@ use zeroize::Zeroize as _;
 
 use super::saml_key::SamlKeyState;
 
-/// A key as a document has it.
+/// An OIDC signing key, as stored in a document.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredOidcKey {
-    /// What it is used for.
+    /// The key's role in a rotation.
     pub state: SamlKeyState,
-    /// Its name in tokens and in the published set.
+    /// The key id in tokens and in the JWKS.
     pub kid: String,
-    /// PEM text.
+    /// The private key in PEM format.
     pub private_key: String,
 }
 
@@ -24,7 +24,7 @@ impl Drop for StoredOidcKey {
     }
 }
 
-/// Without the private key.
+/// Omits the private key.
 impl std::fmt::Debug for StoredOidcKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "StoredOidcKey({:?}, {})", self.state, self.kid)
@@ -32,17 +32,17 @@ impl std::fmt::Debug for StoredOidcKey {
 }
 
 impl StoredOidcKey {
-    /// Reads a document.
+    /// Parses a document.
     ///
     /// # Errors
-    /// Why it is no key that can sign.
+    /// Fails unless it contains a usable signing key.
     pub fn parse(text: &str) -> Result<(Self, PrivateKey), String> {
         let stored: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let key = PrivateKey::from_pem(&stored.private_key).map_err(|error| error.to_string())?;
         Ok((stored, key))
     }
 
-    /// The content of a document.
+    /// Serializes the key as document content.
     pub fn to_text(&self) -> String {
         serde_json::json!(self).to_string()
     }

@@ -1,8 +1,9 @@
 //! Quorum reads and writes of MFA records.
 //!
-//! In a partition both sides can change a document, and the later version wins. MFA records are therefore read from and written
-//! to a majority of the voters. That majority then confirms that its list is still in force. A later list copies the documents
-//! from a majority that has stopped, so it has every confirmed write (rule 43).
+//! In a partition both sides can change a document, and the later version wins. MFA records are
+//! therefore read from and written to a majority of the voters, which then confirms that its voter
+//! list is still active. A new list copies the documents from a majority of the old one that has
+//! stopped voting, so it has every confirmed write (rule 43).
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::{DocumentChangeError, Documents, PEER_TIMEOUT};
 const RECONFIGURATION_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The subject of the requests about the voter list. Releases before 0.3 do not know it.
+/// The topic of voter list queries. Not supported before release 0.3.
 pub(crate) const VOTERS_TOPIC: &str = "voters";
 
 enum QuorumOperation<'a> {
@@ -30,10 +31,10 @@ enum QuorumOperation<'a> {
 }
 
 impl Documents {
-    /// Takes the latest versions of these documents from a majority of the voters.
+    /// Fetches the latest versions of these documents from a majority of the voters.
     ///
     /// # Errors
-    /// [`DocumentChangeError::NotReady`]: there is no quorum.
+    /// [`DocumentChangeError::NotReady`] if there is no quorum.
     #[boxed]
     pub async fn read_from_quorum(&self, ids: Vec<DocumentId>) -> Result<(), DocumentChangeError> {
         self.run_on_quorum(QuorumOperation::Read(DocumentQuery::Fetch(ids, 0)))
@@ -92,7 +93,7 @@ impl Documents {
             .query_each::<DocumentReply>(voters, TOPIC, query, PEER_TIMEOUT)
             .await
         {
-            // A reply that is cut short may lack the latest version.
+            // A truncated reply may lack the latest version.
             if let Ok(DocumentReply::Fetched(texts, false)) = reply
                 && self.store_received(&texts).await.is_ok()
             {
@@ -116,7 +117,7 @@ impl Documents {
             Some(Ok(DocumentReply::VoterState { list_in_force, .. })) => {
                 *list_in_force == Some(list.id())
             }
-            // No change starts while an older release is a member.
+            // The list cannot change while a member runs an older release.
             Some(Err(PeerQueryError::Refused)) => {
                 with_documents.contains(name) && !upgraded.contains(name)
             }
@@ -136,7 +137,7 @@ impl Documents {
         }
     }
 
-    /// Whether received documents are kept only in memory.
+    /// Returns whether received documents are kept only in memory.
     pub(crate) fn is_read_only(&self) -> bool {
         self.0
             .store

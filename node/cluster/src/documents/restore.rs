@@ -1,7 +1,8 @@
-//! Puts the documents of a backup in force.
+//! Restores documents from a backup.
 //!
-//! A backup of this cluster brings everything. Of another cluster's, only what fits here comes along, unless somebody asks for all
-//! of it. Promises: the SAML key that signs goes on signing; what was left out is named.
+//! A backup of this cluster is restored completely. From another cluster's backup, only the
+//! portable documents are restored, unless the operator asks for all, and the skipped ones are
+//! reported. A restore never replaces the active SAML signing key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,30 +23,32 @@ use castor_config::cluster_settings::is_cluster_specific;
 use castor_util::boxed;
 use castor_util::formatting::pluralize;
 
-/// What a restore does.
+/// A backup and the options for restoring it.
 #[derive(Clone, Debug, Default)]
 pub struct DocumentRestore {
     /// The versions of the backup.
     pub versions: Vec<DocumentVersion>,
-    /// The keys of the cluster that it was made from; they open its secrets.
+    /// The key ring of the source cluster, needed to decrypt the backup's secrets.
     pub ring: Option<Arc<KeyRing>>,
     /// Whether documents that the backup does not have are deleted.
     pub exact: bool,
-    /// Whether everything comes along even if the backup is of another cluster.
+    /// Whether to restore everything, even from another cluster's backup.
     pub secrets: bool,
 }
 
-/// What to make of a document, given its plain content.
+/// Callbacks that summarize a document's plaintext for a preview.
 #[derive(Clone, Copy, Debug)]
 pub struct DocumentDescriber {
-    /// Says for people what it has.
+    /// Describes the content for operators.
     pub describe: fn(&DocumentId, &str) -> String,
-    /// Tells its phones and keys from others with the same names. Does not depend on what changes with each use.
+    /// Distinguishes second factors that have the same names. Must ignore state that changes with
+    /// each use.
     pub fingerprint: fn(&DocumentId, &str) -> String,
 }
 
-/// Whether a document of another cluster fits here. Its keys would sign answers that applications refuse, its second factors
-/// would open the accounts of people with the same name, and its persistent names are those of its own applications.
+/// Returns whether a document from another cluster is safe to restore. Its signing keys would be
+/// rejected by services, its second factors would unlock the accounts of namesakes, and its
+/// persistent ids belong to other SPs.
 fn is_portable(id: &DocumentId) -> bool {
     match id.kind.as_str() {
         SERVICE => true,
@@ -55,12 +58,13 @@ fn is_portable(id: &DocumentId) -> bool {
 }
 
 impl Documents {
-    /// Takes over the history of a backup, and puts its documents in force again where they have changed since.
+    /// Imports a backup's history, and reverts the documents that have changed since.
     ///
-    /// The new versions have a higher epoch: a node that comes back with an old disk loses to them.
+    /// The new versions have a higher epoch, so they win over those of a node that rejoins with an
+    /// old disk.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]; nothing has changed.
+    /// See [`DocumentChangeError`]. Nothing is restored on error.
     #[boxed]
     pub async fn restore(
         &self,
@@ -109,10 +113,10 @@ impl Documents {
         })
     }
 
-    /// What a restore would change, and what its author should know.
+    /// Returns what a restore would change, and its warnings.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: the restore would be refused, too.
+    /// Fails if the restore would be rejected.
     #[boxed]
     pub async fn preview(
         &self,
@@ -121,7 +125,7 @@ impl Documents {
     ) -> Result<RestorePreview, DocumentChangeError> {
         self.check_ready()?;
         let this = self.clone();
-        // It opens every second factor.
+        // The preview decrypts every MFA record.
         let task = tokio::task::spawn_blocking(move || this.build_preview(restore, describer));
         let result = task.await;
         let (mut preview, changes) =
@@ -133,13 +137,13 @@ impl Documents {
         Ok(preview)
     }
 
-    /// What a restore would change, and the changes that others have to judge. Blocking.
+    /// Returns the preview, and the non-secret changes that still need validation. Blocking.
     fn build_preview(
         &self,
         mut restore: DocumentRestore,
         describer: DocumentDescriber,
     ) -> Result<(RestorePreview, Vec<DocumentChange>), DocumentChangeError> {
-        // The keys of the backup are not taken over yet.
+        // Use a separate vault, so that the backup's data keys are not imported.
         let backup_vault = DataKeyVault::default();
         if let Some(ring) = &restore.ring {
             backup_vault.load(restore.versions.iter(), ring);
@@ -219,8 +223,8 @@ impl Documents {
         Ok((preview, open))
     }
 
-    /// Takes out of a backup of another cluster what does not fit here, and returns it. From now on `secrets` says whether
-    /// everything comes along.
+    /// Removes and returns the documents of a foreign backup that are not portable. Sets `secrets`
+    /// if the backup is from this cluster.
     fn remove_unportable(&self, restore: &mut DocumentRestore) -> Vec<DocumentVersion> {
         let local_ring = self.0.handle.keyring();
         let backup_ring = restore.ring.as_ref();
@@ -235,7 +239,7 @@ impl Documents {
             versions.partition(|version| is_portable(version.id()));
         restore.versions = portable;
         let mut skipped = latest_versions(&skipped);
-        // What was fetched is fetched again, and a data key has nothing of its own.
+        // Do not report internal documents, or metadata that will be fetched again.
         let is_reported =
             |id: &DocumentId| ![DATA_KEY, GENERATIONS, SAML_METADATA].contains(&id.kind.as_str());
         skipped.retain(|id, version| version.content().is_some() && is_reported(id));
@@ -281,8 +285,9 @@ impl Documents {
         })
     }
 
-    /// Takes the SAML keys out of a backup, and returns what becomes of them, plain. Where a key signs, it goes on signing:
-    /// applications know it. Those of the backup are published beside it, and a line tells of the one that signed there.
+    /// Removes the SAML keys from a backup, and returns them as plaintext changes. An active key
+    /// stays active, because SPs trust it. The backup's keys are then only published, with a note
+    /// about the one that was active there.
     fn extract_saml_keys(
         &self,
         restore: &mut DocumentRestore,
@@ -341,10 +346,10 @@ impl Documents {
         Ok((changes, saml_note))
     }
 
-    /// What a restore changes. Leaves only those versions of the backup that are taken over.
+    /// Computes the changes, and drops the backup's versions that will not be imported.
     fn plan_restore(&self, restore: &mut DocumentRestore) -> RestorePlan {
         let stored = self.0.versions.read();
-        // *Security*: a stolen phone that was removed since must not count again.
+        // *Security*: a stolen second factor that was removed since the backup must stay removed.
         let is_kept = |id: &DocumentId| {
             (is_personal(id) || id.kind == GENERATIONS) && stored.latest(id).is_some()
         };
@@ -365,7 +370,7 @@ impl Documents {
                 |id: &&DocumentId| is_deletable(id) && !target.contains_key(id) && exists(id);
             deleted.extend(present.filter(is_extra));
         } else {
-            // What was deleted before the backup may have come back since.
+            // Keep documents that were deleted before the backup and recreated since.
             target.retain(|id, version| version.content().is_some() || !exists(id));
             let versions = &mut restore.versions;
             versions.retain(|version| target.contains_key(version.id()));
@@ -398,8 +403,8 @@ impl Documents {
         }
     }
 
-    /// The versions that put these contents in force. Their author knows the history of the cluster and that of the backup, so
-    /// nothing that they overtake is a conflict.
+    /// Builds the versions for a restore. They are based on both histories, so nothing that they
+    /// supersede is reported as a conflict.
     fn restored_versions(
         &self,
         restore: &DocumentRestore,
@@ -425,16 +430,15 @@ impl Documents {
     }
 }
 
-/// What a restore changes.
 struct RestorePlan {
     changes: Vec<DocumentChange>,
-    /// Documents that say the same already, although the backup has another history of them. They get a version that joins the
-    /// two.
+    /// Documents with the same content but a different history in the backup. Each gets a version
+    /// that merges the two.
     merges: Vec<DocumentChange>,
 }
 
 impl Documents {
-    /// Takes the data keys out of a backup, and keeps them under the present key of this cluster.
+    /// Removes the data keys from a backup, and stores them under this cluster's current key.
     async fn import_data_keys(
         &self,
         restore: &mut DocumentRestore,
@@ -453,12 +457,12 @@ impl Documents {
     }
 }
 
-/// Whether only the person changes it: what they removed or took back must not return.
+/// Returns whether a document is managed by its user. A restore must not undo what a user removed
+/// or revoked.
 fn is_personal(id: &DocumentId) -> bool {
     [SECOND_FACTOR, CONSENT].contains(&id.kind.as_str())
 }
 
-/// What the author of a restore has to know of what was left out.
 fn skipped_note(skipped: &[DocumentVersion]) -> Option<String> {
     (!skipped.is_empty()).then(|| {
         let count = pluralize(skipped.len(), "document", "documents");
@@ -471,7 +475,6 @@ fn skipped_note(skipped: &[DocumentVersion]) -> Option<String> {
     })
 }
 
-/// Each document with its latest version.
 fn latest_versions(versions: &[DocumentVersion]) -> BTreeMap<DocumentId, DocumentVersion> {
     let mut latest: BTreeMap<DocumentId, DocumentVersion> = BTreeMap::new();
     for version in versions {

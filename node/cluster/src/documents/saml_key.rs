@@ -1,19 +1,19 @@
-//! What a document has that keeps a key of the SAML identity provider.
+//! The document format of a SAML signing key.
 
 pub use castor_api::saml::SamlKeyState;
 use castor_saml::keys::{SamlCredential, SamlKeyError};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-/// A key as a document has it.
+/// A SAML signing key, as stored in a document.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredSamlKey {
-    /// What it is used for.
+    /// The key's role in a rotation.
     pub state: SamlKeyState,
-    /// PEM text.
+    /// The certificate in PEM format.
     pub certificate: String,
-    /// PEM text.
+    /// The private key in PEM format.
     pub private_key: String,
 }
 
@@ -23,7 +23,7 @@ impl Drop for StoredSamlKey {
     }
 }
 
-/// Without the private key.
+/// Omits the private key.
 impl std::fmt::Debug for StoredSamlKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "StoredSamlKey({:?})", self.state)
@@ -31,25 +31,25 @@ impl std::fmt::Debug for StoredSamlKey {
 }
 
 impl StoredSamlKey {
-    /// Reads a document.
+    /// Parses a document.
     ///
     /// # Errors
-    /// Why it is no key that can sign.
+    /// Fails unless it contains a usable signing key.
     pub fn parse(text: &str) -> Result<(Self, SamlCredential), String> {
         let stored: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let credential = stored.credential().map_err(|error| error.to_string())?;
         Ok((stored, credential))
     }
 
-    /// The key, ready to sign.
+    /// Returns the signing credential.
     ///
     /// # Errors
-    /// Key and certificate cannot be used, or do not belong together.
+    /// Fails if the key or the certificate is invalid, or they do not match.
     pub fn credential(&self) -> Result<SamlCredential, SamlKeyError> {
         SamlCredential::from_pem(&self.private_key, &self.certificate)
     }
 
-    /// The content of a document.
+    /// Serializes the key as document content.
     pub fn to_text(&self) -> String {
         serde_json::json!(self).to_string()
     }

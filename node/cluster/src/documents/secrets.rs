@@ -1,9 +1,12 @@
-//! Secrets among the documents: sealed on every disk and in every message, plain only for the code that uses them.
+//! Envelope encryption for secret documents, which are sealed on disk and in transit.
 //!
-//! A data key seals them. It is a document itself, wrapped by the current key of the cluster's key ring, so a change of the
-//! ring writes one small document anew and no secret. Promises: a secret opens only as the document that it was written for;
-//! a node that has opened a data key once can wrap it anew, whatever the ring has forgotten since; two nodes that make a data
-//! key at the same time both open everything, and seal with the same one as soon as they have met.
+//! Secrets are sealed with a data key. That key is itself a document, wrapped by the cluster's
+//! current key, so a key rotation rewrites only this small document. Each ciphertext is bound to
+//! its document id.
+//!
+//! A node that has unwrapped a data key can rewrap it even after the wrapping key is removed. If
+//! two nodes create data keys concurrently, both keys stay valid, and the nodes converge on one for
+//! sealing.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -15,37 +18,38 @@ use zeroize::Zeroizing;
 
 use castor_util::clock::Rng;
 
-/// The kind of the data keys; the key is the public id.
+/// The document kind for data keys, keyed by their public id.
 pub(super) const DATA_KEY: &str = "data-key";
-/// The kind of the private keys that sign SAML answers.
+/// The document kind for SAML signing keys.
 pub const SAML_KEY: &str = "saml-key";
-/// The kind of the private keys that sign tokens of OpenID Connect.
+/// The document kind for OIDC signing keys.
 pub const OIDC_KEY: &str = "oidc-key";
-/// The kind of SAML metadata that was fetched.
+/// The document kind for fetched SAML metadata.
 pub const SAML_METADATA: &str = "saml-metadata";
-/// The kind of what proves a second factor.
+/// The document kind for MFA records.
 pub const SECOND_FACTOR: &str = "second-factor";
 
-/// The kind of what people allow applications to learn.
+/// The document kind for users' consent to attribute release.
 pub const CONSENT: &str = "consent";
 
-/// A rotated data key is dated this far ahead, so that all nodes have it before any encrypts with it. Milliseconds.
+/// A rotated data key is dated this far ahead, so that all nodes have it before any encrypts with
+/// it.
 pub(super) const ACTIVATION_DELAY_MS: u64 = 1_000;
 
-/// The kinds of documents that are secrets.
 const SECRET_KINDS: [&str; 4] = [SAML_KEY, OIDC_KEY, SECOND_FACTOR, CONSENT];
 
-/// Whether documents of this kind are sealed.
+/// Returns whether documents of this kind are sealed.
 pub fn is_secret(kind: &str) -> bool {
     SECRET_KINDS.contains(&kind)
 }
 
-/// Whether documents of this kind only open others.
+/// Returns whether documents of this kind are data keys.
 pub fn is_data_key(kind: &str) -> bool {
     kind == DATA_KEY
 }
 
-/// What a secret belongs to. Names have no control characters, so no two documents have the same.
+/// Returns the associated data for a document. It is unambiguous, because names contain no control
+/// characters.
 fn sealing_context(id: &DocumentId) -> Vec<u8> {
     [id.kind.as_bytes(), b"\0", id.key.as_bytes()].concat()
 }
@@ -67,7 +71,6 @@ fn open(
     Ok(Zeroizing::new(text.to_owned()))
 }
 
-/// The document of a data key.
 fn data_key_id(key: &ClusterKey) -> DocumentId {
     DocumentId::new(DATA_KEY, key.id().to_string())
 }
@@ -78,7 +81,7 @@ fn unwrap_key(ring: &KeyRing, version: &DocumentVersion) -> Option<ClusterKey> {
     (data_key_id(&key) == *version.id()).then_some(key)
 }
 
-/// The data keys that this node has opened.
+/// The data keys that this node has unwrapped.
 #[derive(Default)]
 pub(super) struct DataKeyVault(RwLock<Option<Arc<KeyRing>>>);
 
@@ -92,7 +95,7 @@ impl DataKeyVault {
         self.keys().is_none()
     }
 
-    /// Opens the data keys among these versions that the ring opens. Returns those that are new here.
+    /// Unwraps the data keys among `versions` that `ring` can decrypt, and returns the new ones.
     pub(super) fn load<'a>(
         &self,
         versions: impl Iterator<Item = &'a DocumentVersion>,
@@ -120,7 +123,6 @@ impl DataKeyVault {
         new
     }
 
-    /// Makes a data key.
     pub(super) fn generate_key(&self, now_ms: u64, rng: &Rng) -> ClusterKey {
         let id = KeyId(u32::from_le_bytes(rng.bytes()));
         ClusterKey::new(id, Zeroizing::new(rng.bytes()), now_ms)
@@ -149,7 +151,6 @@ impl DataKeyVault {
         seal(active.as_ref().unwrap_or(&keys), id, plain, rng).map_err(|error| error.to_string())
     }
 
-    /// Opens a secret.
     pub(super) fn open(
         &self,
         id: &DocumentId,
@@ -159,7 +160,8 @@ impl DataKeyVault {
         open(&keys, id, sealed)
     }
 
-    /// The data keys among these versions that are wrapped by a key that `is_wanted`, as far as this node has opened them.
+    /// Returns the unwrapped data keys whose wrapping key `matches`, or that have no readable
+    /// stored version.
     pub(super) fn wrapped_by(
         &self,
         versions: &VersionSet,
@@ -178,14 +180,13 @@ impl DataKeyVault {
     }
 }
 
-/// The key of the cluster's ring that wraps a data key.
 pub(super) fn wrapping_key_id(sealed: &str) -> Option<KeyId> {
     SealedValue::from_text(sealed)
         .ok()
         .map(|sealed| sealed.key())
 }
 
-/// The document that has a data key, wrapped by the current key of a ring.
+/// Wraps a data key with the current key of `ring`, and returns its document id and content.
 pub(super) fn wrap_key(
     key: &ClusterKey,
     ring: &KeyRing,
@@ -200,7 +201,7 @@ fn clone_key(entry: &KeyEntry) -> ClusterKey {
     entry.key().clone()
 }
 
-/// A ring that lists the newest key first. Releases before 0.3 seal with the oldest.
+/// Builds a ring with the newest key first. Releases before 0.3 seal with the oldest.
 fn build_ring(mut keys: Vec<ClusterKey>) -> Option<KeyRing> {
     keys.sort_by_key(|key| (std::cmp::Reverse(key.created()), key.id()));
     let mut keys = keys.into_iter();
@@ -208,7 +209,7 @@ fn build_ring(mut keys: Vec<ClusterKey>) -> Option<KeyRing> {
     Some(ring.with_old(keys))
 }
 
-/// How many secrets among these versions do not open with this ring.
+/// Counts the secrets among `versions` that cannot be decrypted with `ring`.
 pub fn count_undecryptable(versions: &[DocumentVersion], ring: &KeyRing) -> usize {
     let vault = DataKeyVault::default();
     vault.load(versions.iter(), ring);

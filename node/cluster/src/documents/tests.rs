@@ -1,4 +1,4 @@
-//! What the author of a change is told, on real nodes.
+//! Tests of document replication on real nodes.
 
 use super::*;
 use crate::testing::{TestCluster, wait_until};

@@ -1,4 +1,5 @@
-//! The background work on the key ring: takes the keys of peers, and rotates and removes keys when they are due.
+//! The key manager's background task. It merges the peers' keys, and rotates and removes keys when
+//! they are due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use tokio::time::interval;
 use super::state::ClusterKeyState;
 use super::{KeyChangeError, KeyManager, PROPAGATION_TIMEOUT, file, gossip};
 
-/// How often a node checks whether a key has to be made or removed.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl KeyManager {
@@ -45,7 +45,7 @@ impl KeyManager {
         let Some((KeyLineage::LAST_ROUND, replaced_at)) = round else {
             return Ok(());
         };
-        // With a date from the future, every review would rotate.
+        // With a future date, every maintenance run would rotate.
         if replaced_at >= self.0.handle.wall_now()
             || self.0.handle.board().tokens(self.0.handle.node()).len() > 1
         {
@@ -64,7 +64,7 @@ impl KeyManager {
         self.rotate_data_key(replaced_at).await.map(drop)
     }
 
-    /// Takes in what the others tell, and looks after the age of the keys.
+    /// Merges the peers' announcements, and runs periodic maintenance.
     pub(super) async fn run(self) {
         let mut peer_notes = self.0.handle.board().peer_notes();
         let mut ticker = interval(MAINTENANCE_INTERVAL);
@@ -77,7 +77,7 @@ impl KeyManager {
                 },
                 _ = ticker.tick() => true,
                 _ = join_keys.changed() => {
-                    // Keys that are not stored yet are published when they are.
+                    // Unsaved keys are published once they have been stored.
                     let unsaved = self.0.unsaved.lock().await;
                     if !*unsaved {
                         self.publish(&self.state());
@@ -85,10 +85,10 @@ impl KeyManager {
                     false
                 }
             };
-            // Also at a review: the disk may have refused it before.
+            // Also merge on a tick, to retry a failed write.
             let announced: BTreeMap<NodeName, GossipNotes> = peer_notes.borrow_and_update().clone();
             let now = self.0.handle.wall_now();
-            // A failure is logged, and the others notice it.
+            // A failure is logged, and is visible to the peers.
             let _ = self
                 .update_state(|state| self.merge_from_peers(state, &announced, now))
                 .await;
@@ -110,10 +110,10 @@ impl KeyManager {
         gossip::merge(state, announced, now) || has_joined
     }
 
-    /// Makes a new key when the present one is too old, and removes those that are not needed. One node does it for all:
-    /// the ready one whose name comes first, while all members are ready.
+    /// Rotates the current key if it is too old, and removes expired keys. Only the node with the
+    /// lowest name does this, and only while all members are ready.
     async fn maintain(&self) {
-        // Another node may have wrapped them with a key that is gone here.
+        // A peer may have wrapped a data key with a key that this node has removed.
         let state = self.state();
         let is_removed = |id| state.get(id).is_none();
         let _ = self.rewrap_data_keys(&state, is_removed).await;

@@ -1,7 +1,8 @@
-//! Where a node keeps the keys and bans that it has learnt since it was set up.
+//! Persists the keys and bans that a node has received since its setup.
 //!
-//! Version 1 of the file: the line `castor-keys-v1`, then `origin` and the ids of the keys that the node was set up with, then
-//! one line for each fact; lines that start with `#` are comments. A later version must read it.
+//! Version 1 of the file has the line `castor-keys-v1`, then `origin` followed by the ids of the
+//! node's initial keys, and then one line per record. Lines that start with `#` are comments. Later
+//! releases must be able to read it.
 
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use castor_util::files::{self, PRIVATE};
 
 const HEADER: &str = "castor-keys-v1";
 
-/// The state folder has keys or secrets that the configured key ring does not lead to.
+/// The state folder holds keys or secrets that are unrelated to the configured key ring.
 #[derive(Debug, thiserror::Error)]
 #[error("{} belongs to another join token or key ring, and was left as it is. To use its signing keys, second factors and bans, \
     restore the token or cluster.keyring_file that it was made with. To start without them, move its contents away; on \
@@ -28,10 +29,11 @@ impl ForeignStateError {
     }
 }
 
-/// Reads the file, and puts it together with the key file that the node was set up with. `None` if they are unrelated.
+/// Reads the file, and merges it with the configured key ring. Returns `None` if they are
+/// unrelated.
 ///
 /// # Errors
-/// The file cannot be read.
+/// Fails if the file cannot be read.
 pub(super) fn open(
     path: &Path,
     ring: &KeyRing,
@@ -53,7 +55,8 @@ pub(super) fn open(
     {
         return Ok(None);
     }
-    // What the cluster has removed since, however long ago, stays so.
+    // Do not re-add the initial keys. They may have been removed so long ago that their tombstones
+    // are gone.
     let is_new = |record: &KeyRecord| !matches!(record, KeyRecord::Key(entry) if initial_keys.contains(&entry.key.id()));
     for record in initial.records().filter(is_new) {
         stored.merge(record);
@@ -61,7 +64,7 @@ pub(super) fn open(
     Ok(Some(stored))
 }
 
-/// The state, and the keys that the node was set up with.
+/// Returns the state and the ids of the initial keys.
 fn parse(text: &str) -> anyhow::Result<(ClusterKeyState, Vec<KeyId>)> {
     let mut lines = text
         .lines()
@@ -91,10 +94,10 @@ fn parse(text: &str) -> anyhow::Result<(ClusterKeyState, Vec<KeyId>)> {
     Ok((state, initial_keys))
 }
 
-/// Replaces the file.
+/// Replaces the file atomically.
 ///
 /// # Errors
-/// It cannot be written; the old one is still there.
+/// Fails if it cannot be written. The old file is then intact.
 pub(super) fn write(
     path: &Path,
     state: &ClusterKeyState,
@@ -135,7 +138,6 @@ mod tests {
         KeyRing::new(None, test_key(id, None).key, None).unwrap()
     }
 
-    /// What version 1 of the file looks like, for ever.
     #[test]
     fn version_1_file_stays_readable() {
         let dir = tempfile::tempdir().unwrap();

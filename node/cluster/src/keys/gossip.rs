@@ -1,9 +1,10 @@
-//! Tells other nodes what this one knows of the keys, so that only a node that has a key of the cluster can read it or add
-//! to it.
+//! Exchanges the key state by gossip, sealed so that only holders of a cluster key can read or
+//! extend it.
 //!
-//! Each key is sealed under the one before it and under the one after it. So a node that has any key of the ring, because
-//! it was away or was set up with an old file, finds all others, one after the other. The current key is also sealed under
-//! the join keys, which no rotation removes. A join key opens nothing else.
+//! Each key is sealed under its predecessor and its successor. A node with any key of the ring,
+//! such as one that was down or has an old key file, can therefore follow the chain to all others.
+//! The current key is also sealed under the join keys, which survive rotations and open nothing
+//! else.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +17,14 @@ use castor_replication::driver::{GossipNotes, notes_in_namespace};
 use super::state::{ClusterKeyState, KeyRecord};
 use castor_util::clock::Rng;
 
-/// The part of the application that writes these notes.
 pub(super) const RING_PREFIX: &str = "ring";
 
-/// The part that has the current key under the join keys.
+/// The gossip prefix for the current key, sealed under the join keys.
 pub(super) const JOIN_PREFIX: &str = "join";
-/// How much later than here it may be on another node: a day.
+/// One day.
 const MAX_FUTURE_SKEW_MS: u64 = 86_400_000;
 
-/// Everything that a node knows, for the others.
+/// Seals every record of the state.
 pub(super) fn encode(state: &ClusterKeyState, rng: &Rng) -> GossipNotes {
     let keys: Vec<&ClusterKey> = state
         .sorted_keys()
@@ -56,7 +56,7 @@ pub(super) fn encode(state: &ClusterKeyState, rng: &Rng) -> GossipNotes {
     notes.collect()
 }
 
-/// The current key, for nodes that have only a join key.
+/// Seals the current key for nodes that have only a join key.
 pub(super) fn encode_for_joining(
     state: &ClusterKeyState,
     join: Option<&KeyRing>,
@@ -85,7 +85,7 @@ fn seal(key: &ClusterKey, record: &KeyRecord, rng: &Rng) -> Option<String> {
     sealed.ok().map(|sealed| sealed.to_text())
 }
 
-/// The facts in these notes that a key of the ring opens.
+/// Returns the records that a key in `ring` can open.
 pub(super) fn decode(notes: &GossipNotes, ring: &KeyRing) -> Vec<KeyRecord> {
     decode_prefix(notes, RING_PREFIX, ring)
 }
@@ -104,7 +104,8 @@ fn decode_prefix(notes: &GossipNotes, prefix: &str, ring: &KeyRing) -> Vec<KeyRe
     records.collect()
 }
 
-/// Takes the current key of the other nodes by a join key; returns whether it is new. [`merge`] then finds the rest.
+/// Obtains the peers' current key with a join key, and returns whether it is new. `merge` then
+/// finds the other keys.
 pub(super) fn merge_by_join_key(
     state: &mut ClusterKeyState,
     peer_notes: &BTreeMap<NodeName, GossipNotes>,
@@ -123,15 +124,15 @@ fn has_plausible_date(record: &KeyRecord, now: u64) -> bool {
     record.timestamp() <= now.saturating_add(MAX_FUTURE_SKEW_MS)
 }
 
-/// Joins what all other nodes tell; returns whether anything is new. A fact from far after `now` would stand for ever, so it
-/// is left out.
+/// Merges the records of all peers, and returns whether the state changed. Records dated far in the
+/// future are ignored, because they could never be superseded.
 pub(super) fn merge(
     state: &mut ClusterKeyState,
     peer_notes: &BTreeMap<NodeName, GossipNotes>,
     now: u64,
 ) -> bool {
     let mut changed = false;
-    // A key that was found may open the next one.
+    // Each new key may open the next one.
     for _ in 0..=MAX_RING_KEYS {
         let Some(ring) = state.ring() else { break };
         let records = peer_notes.values().flat_map(|notes| decode(notes, &ring));
@@ -161,7 +162,7 @@ mod tests {
         state
     }
 
-    /// What other nodes see.
+    /// Returns the gossip as peers receive it.
     fn published(state: &ClusterKeyState, seed: u64) -> GossipNotes {
         let notes = encode(state, &Rng::seeded(seed)).into_iter();
         notes

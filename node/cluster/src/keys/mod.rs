@@ -1,11 +1,14 @@
-//! Changes the keys of a running cluster, and bans nodes.
+//! Rotates the keys of a running cluster, and bans nodes.
 //!
-//! A new key is first installed on all nodes and used only when each of them has it, so what one node seals every other
-//! one opens. An old key is removed when no session is left that began under it. Promises: every step can be repeated, and
-//! a change that was cut off half way leaves a cluster that works with both keys; a node keeps what it has learnt in a file
-//! before it tells the others that it has it; a node that was away finds the keys that it missed.
+//! A new key is installed on all nodes before it becomes current, so every node can open what any
+//! other seals. An old key is removed once all sessions that began under it have ended.
 //!
-//! [`state`] has the rules, [`mod@file`] and [`gossip`] carry them to the disk and to other nodes.
+//! Every step can be repeated, and an interrupted rotation leaves a cluster that works with both
+//! keys. A node persists a change before announcing it, and a node that was down recovers the keys
+//! that it missed.
+//!
+//! [`state`] has the merge rules, [`mod@file`] the disk format, and [`gossip`] the exchange with
+//! peers.
 
 mod background;
 mod file;
@@ -37,18 +40,18 @@ pub use file::ForeignStateError;
 use stored::JoinKeys;
 pub use stored::StoredClusterKeys;
 
-/// How long the other nodes may take to store a change: gossip needs half a second.
+/// How long to wait for peers to store a change. Gossip takes about half a second.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a ban waits for nodes that may be gone.
 const BAN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A key stays this much longer than the sessions that it sealed: the clocks of nodes differ.
+/// A key is kept this much longer than its sessions, to allow for clock skew.
 const RETENTION_MARGIN_MS: u64 = 600_000;
 
 /// Why a change of keys or members was refused, or not finished.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyChangeError {
-    /// Replication cannot answer.
+    /// Replication is unavailable.
     #[error(transparent)]
     Unavailable(#[from] ReplicationError),
     /// Another change is under way.
@@ -56,7 +59,7 @@ pub enum KeyChangeError {
         "another change of keys is under way on this node; wait for it, then look at castor keys list"
     )]
     Busy,
-    /// A node may still go back to a release that cannot take new keys.
+    /// A node may still be rolled back to a release that does not support new keys.
     #[error(
         "a rollback is still possible, and the older release does not support new keys: run \
          castor upgrade finish first"
@@ -74,25 +77,25 @@ pub enum KeyChangeError {
     /// The key is unknown.
     #[error("there is no such key; castor keys list shows all")]
     UnknownKey,
-    /// The key seals.
+    /// The current key cannot be removed.
     #[error("this is the current key: run castor keys rotate first")]
     CurrentKey,
-    /// No key is installed that could be used.
+    /// There is no installed key to promote.
     #[error("no key is installed that could be used: run castor keys install first")]
     NoNextKey,
-    /// Sessions that began under the key may still be there.
+    /// Sessions that began under the key may still exist.
     #[error(
         "sessions that use this key may last until {0}, and would end; use --force to remove it \
          anyway"
     )]
     InUse(String),
-    /// The node can join already.
+    /// The node is not banned.
     #[error("{0} is not banned; castor members list shows the banned nodes")]
     NotBanned(NodeName),
-    /// The node that is asked.
+    /// A node cannot ban itself.
     #[error("{0} is this node: run the command on another one")]
     OwnNode(NodeName),
-    /// Secrets among the documents of the cluster depend on the key.
+    /// Secret documents still depend on the key.
     #[error(
         "secrets of the cluster still need the old key, because they cannot be stored under the new one: {0}"
     )]
@@ -115,16 +118,16 @@ fn join_names(nodes: &[NodeName]) -> String {
     names.join(", ")
 }
 
-/// What a [`KeyManager`] works with.
+/// The dependencies of a [`KeyManager`].
 #[derive(Clone, Debug)]
 pub struct KeyManagerDeps {
     /// The replica.
     pub handle: ReplicationHandle,
-    /// The configuration in force.
+    /// The current configuration.
     pub live: LiveConfig,
     /// The source of new keys.
     pub rng: Rng,
-    /// Their secrets depend on the keys of the cluster.
+    /// The documents, whose data keys are wrapped by the cluster's keys.
     pub documents: Option<Documents>,
 }
 
@@ -138,14 +141,13 @@ struct KeyManagerInner {
     state: Mutex<ClusterKeyState>,
     join: watch::Sender<Option<JoinKeys>>,
     lineage: KeyLineage,
-    /// Held while the state changes, until it is stored and told. True if an earlier change was not.
+    /// Held until a state change is stored and announced. True if the last one was not stored.
     unsaved: tokio::sync::Mutex<bool>,
-    /// Held during a command.
     command_lock: tokio::sync::Mutex<()>,
     created: GaugeVec,
 }
 
-/// Keeps the keys of this node in step with the cluster's; cheap to clone.
+/// Keeps this node's keys and bans in sync with the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct KeyManager(Arc<KeyManagerInner>);
 
@@ -155,20 +157,20 @@ impl std::fmt::Debug for KeyManager {
     }
 }
 
-/// What a rotation has done.
+/// The result of a key rotation.
 #[derive(Clone, Debug)]
 pub struct KeyRotation {
-    /// The key that seals now.
+    /// The new current key.
     pub key: KeyId,
-    /// The keys that nothing needed any more.
+    /// The expired keys that were removed.
     pub removed: Vec<KeyId>,
 }
 
 impl KeyManager {
-    /// Tells the other nodes what this one knows, and follows what they tell.
+    /// Announces this node's state, and starts the background task.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if the metric is already registered.
     pub fn start(
         stored: StoredClusterKeys,
         parts: KeyManagerDeps,
@@ -210,13 +212,13 @@ impl KeyManager {
         Ok(manager)
     }
 
-    /// What this node knows.
+    /// Returns a copy of the current state.
     pub fn state(&self) -> ClusterKeyState {
         let state = self.0.state.lock();
         state.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The key file for another node.
+    /// Renders a key file for another node.
     pub fn export(&self) -> String {
         let mut lineage = self.0.lineage.clone();
         lineage.former_keys.extend(&self.0.initial_keys);
@@ -228,7 +230,7 @@ impl KeyManager {
                 KeyRecord::Ban(..) => None,
             }));
         let ring = self.0.handle.keyring();
-        // The file has no place for older keys than the previous one.
+        // The file format has no slot for keys older than the previous one.
         lineage.former_keys.retain(|id| {
             ring.get(*id)
                 .is_none_or(|entry| entry.role() == castor_proto::seal::KeyRole::Old)
@@ -236,10 +238,10 @@ impl KeyManager {
         format!("{}{lineage}", *ring.format())
     }
 
-    /// Encrypts secrets with a new data key from now on, unless the current one is younger than `exposed_until`.
+    /// Rotates the data key, unless it was created after `exposed_until`.
     ///
     /// # Errors
-    /// [`KeyChangeError::Secrets`]
+    /// [`KeyChangeError::Secrets`] if the new key cannot be stored.
     pub async fn rotate_data_key(
         &self,
         exposed_until: u64,
@@ -253,16 +255,16 @@ impl KeyManager {
             .map_err(|error| KeyChangeError::Secrets(error.to_string()))
     }
 
-    /// Whether a ban refuses the certificate with which this node was last seen.
+    /// Returns whether a ban applies to the certificate that `node` was last seen with.
     pub fn is_banned(&self, node: &NodeName) -> bool {
         let bans = self.state().bans_except(self.0.handle.node());
         bans.refuses(node, self.0.handle.board().joined_at(node))
     }
 
-    /// Reads the join keys again.
+    /// Reloads the join keys.
     ///
     /// # Errors
-    /// Their file cannot be read. The earlier keys stay in force.
+    /// Fails if their file cannot be read. The previous keys then stay in use.
     pub fn reload_join_keys(&self) -> anyhow::Result<()> {
         let keys = stored::read_join_keys(&self.0.live.load())?;
         stored::announce(self.0.handle.board(), keys.as_ref());
@@ -273,10 +275,11 @@ impl KeyManager {
         Ok(())
     }
 
-    /// Makes a key, if none waits already, and gives it to all nodes. Nothing is sealed with it yet.
+    /// Installs the next key on all nodes, and generates it if there is none. Nothing is sealed
+    /// with it yet.
     ///
     /// # Errors
-    /// [`KeyChangeError`]. The key stays installed, so the command can be repeated.
+    /// See [`KeyChangeError`]. The key stays installed, so the command can be repeated.
     #[boxed]
     pub async fn install(&self) -> Result<KeyId, KeyChangeError> {
         let _guard = self
@@ -306,7 +309,7 @@ impl KeyManager {
         Ok(id)
     }
 
-    /// Makes a key and tells the others of it.
+    /// Generates a key, and announces it to the peers.
     async fn generate_key(&self) -> Result<KeyId, KeyChangeError> {
         let id = KeyId(u32::from_le_bytes(self.0.rng.bytes()));
         let secret = Zeroizing::new(self.0.rng.bytes());
@@ -320,10 +323,10 @@ impl KeyManager {
         Ok(id)
     }
 
-    /// Seals with the installed key from now on, on all nodes.
+    /// Makes the installed key the current one on all nodes.
     ///
     /// # Errors
-    /// [`KeyChangeError`].
+    /// See [`KeyChangeError`].
     #[boxed]
     pub async fn promote(&self) -> Result<KeyId, KeyChangeError> {
         let _guard = self
@@ -352,14 +355,14 @@ impl KeyManager {
             .await?;
         let in_use = |record: &KeyRecord| matches!(record, KeyRecord::Key(entry) if entry.key.id() == id && entry.active_since >= active_since);
         let result = self.wait_for_peers(timeout, in_use).await;
-        // If the disk does not take it, the key before it stays until it does.
+        // If rewrapping fails, the old key is kept until it succeeds.
         let _ = self
             .rewrap_data_keys(&self.state(), |wrapping_key| wrapping_key != id)
             .await;
         result
     }
 
-    /// Lets the current key protect the secrets among the documents, where a key does that which `is_leaving`.
+    /// Rewraps the data keys whose wrapping key `is_retiring`.
     async fn rewrap_data_keys(
         &self,
         state: &ClusterKeyState,
@@ -377,10 +380,10 @@ impl KeyManager {
         Ok(())
     }
 
-    /// Changes to a new key, and removes those that nothing needs any more.
+    /// Installs and promotes a new key, and removes the expired ones.
     ///
     /// # Errors
-    /// [`KeyChangeError`]. The command can be repeated.
+    /// See [`KeyChangeError`]. The command can be repeated.
     #[boxed]
     pub async fn rotate(&self) -> Result<KeyRotation, KeyChangeError> {
         let _guard = self
@@ -397,7 +400,7 @@ impl KeyManager {
     /// Removes a key on all nodes.
     ///
     /// # Errors
-    /// It seals, or, unless `force` is given, sessions may still need it.
+    /// Fails for the current key and, without `force`, for a key that sessions may still need.
     #[boxed]
     pub async fn remove(&self, id: KeyId, force: bool) -> Result<(), KeyChangeError> {
         let _guard = self
@@ -407,7 +410,7 @@ impl KeyManager {
             .map_err(|_| KeyChangeError::Busy)?;
         let state = self.state();
         match state.get(id).map(|entry| entry.active_since) {
-            // Removed here, but perhaps not by all.
+            // Already removed here, but perhaps not on all peers.
             None if state.has_seen(id) => {}
             None => return Err(KeyChangeError::UnknownKey),
             Some(_) if state.current().is_some_and(|entry| entry.key.id() == id) => {
@@ -417,7 +420,7 @@ impl KeyManager {
                 return Err(KeyChangeError::InUse(self.format_expiry(&state, Some(id))));
             }
             Some(_) => {
-                // Whoever has this key could open every data key that it ever wrapped.
+                // A stolen key exposes every data key that it ever wrapped.
                 if let Some(until) = state.retired_at(id).filter(|_| force) {
                     self.rotate_data_key(until).await?;
                 }
@@ -435,13 +438,13 @@ impl KeyManager {
             .await
     }
 
-    /// Removes the keys of which no session can be left.
+    /// Removes the keys that no session needs any more.
     async fn remove_expired(&self) -> Result<Vec<KeyId>, KeyChangeError> {
         let state = self.state();
         let keys = state.sorted_keys().into_iter().map(|entry| entry.key.id());
         let mut expired: Vec<KeyId> = keys.filter(|id| self.is_expired(&state, *id)).collect();
         if !expired.is_empty() {
-            // Sessions may have been allowed to live longer when they began.
+            // A session may have begun when the configured lifetime was longer.
             let oldest = self.oldest_session_start().await;
             expired.retain(|id| state.retired_at(*id) < oldest);
         }
@@ -451,7 +454,7 @@ impl KeyManager {
         Ok(expired)
     }
 
-    /// When the oldest session began that is still there, or now.
+    /// Returns when the oldest session began, or the current time if there is none.
     async fn oldest_session_start(&self) -> Option<u64> {
         let handle = self.0.handle.clone();
         let task = tokio::task::spawn_blocking(move || {
@@ -474,7 +477,8 @@ impl KeyManager {
         until.is_some_and(|until| until < self.0.handle.wall_now())
     }
 
-    /// When the last session ends that began under this key; `None` while it seals or has yet to.
+    /// Returns when the last session under a key ends, or `None` for the current key and pending
+    /// ones.
     fn expires_at(&self, state: &ClusterKeyState, id: KeyId) -> Option<u64> {
         let sealed_until = state.retired_at(id)?;
         Some(sealed_until + self.0.handle.max_lifetime_ms() + RETENTION_MARGIN_MS)
@@ -488,11 +492,12 @@ impl KeyManager {
         )
     }
 
-    /// Refuses a node from now on, on all nodes and after every restart, and changes to a key that it does not have. Returns
-    /// that key, or `None` while the way back to an older release is open. With `banned` false it lets the node in again.
+    /// Bans a node permanently on all nodes, and rotates to a key that it does not have. Returns
+    /// the new key, or `None` while a rollback is possible. If `banned` is false, lifts the ban
+    /// instead.
     ///
     /// # Errors
-    /// [`KeyChangeError::NotPropagated`]: the node is banned, but these nodes do not have the new key yet.
+    /// [`KeyChangeError::NotPropagated`] if some nodes lack the new key. The ban still applies.
     #[boxed]
     pub async fn set_ban(
         &self,
@@ -522,8 +527,9 @@ impl KeyManager {
         if self.0.handle.status().await?.upgrade == UpgradeState::Open {
             return Ok(None);
         }
-        // Nobody who knows of the ban tells the node the new key. It may have those that only were installed. Who is away now
-        // finds the key when it is back; the banned node must not wait for that.
+        // The banned node may have the pending keys, so discard them. Peers that know of the ban do
+        // not send it the new one. Do not wait long for unreachable peers: they get the key when
+        // they return.
         for entry in self
             .state()
             .sorted_keys()
@@ -543,7 +549,7 @@ impl KeyManager {
         result.map(|()| Some(key))
     }
 
-    /// Changes the state: stores it, and only then tells the others.
+    /// Applies a state change, persists it, and only then announces it.
     async fn update_state(
         &self,
         change: impl FnOnce(&mut ClusterKeyState) -> bool,
@@ -554,7 +560,7 @@ impl KeyManager {
         if !change(&mut state) && !*unsaved {
             return Ok(());
         }
-        // A key that alone protects a secret stays, here and after a restart.
+        // Rewrap first, so that a key is never removed while a secret depends on it.
         let is_removed = |id| state.get(id).is_none();
         self.rewrap_data_keys(&state, is_removed).await?;
         *unsaved = true;
@@ -574,7 +580,7 @@ impl KeyManager {
                 "the new cluster keys are in use here but cannot be stored, and the other nodes \
                  are waiting for that. Make node.state_folder writable for the service"
             );
-            // A ban counts on the others all the same. They do not take this node for one that has the new keys.
+            // Announce the bans anyway, but not the keys, which peers would assume to be stored.
             let mut announced = previous;
             let bans = state
                 .records()
@@ -618,7 +624,7 @@ impl KeyManager {
         }
     }
 
-    /// Waits until every other member has such a fact.
+    /// Waits until every peer that is not banned announces a matching record.
     async fn wait_for_peers(
         &self,
         timeout: Duration,

@@ -1,7 +1,7 @@
-//! The cluster's keys and the banned nodes, as a state that nodes join in any order.
+//! The cluster's keys and bans, as a state that can be merged in any order.
 //!
-//! Promises: nodes that know the same facts have the same ring; a removed key never comes back; the key that was
-//! taken into use last seals; parsing a fact returns for every input.
+//! Nodes with the same records have the same ring. A removed key is not added again, and the most
+//! recently activated key is the current one.
 
 use std::collections::BTreeMap;
 
@@ -11,42 +11,43 @@ use castor_proto::seal::{ClusterKey, KeyId, KeyRing, KeyRole, base64url};
 use castor_replication::driver::BanList;
 use zeroize::Zeroizing;
 
-/// Most removed keys that are remembered: more than a ring that changes every day has in half a year.
+/// Enough for more than half a year of daily rotations.
 const MAX_TOMBSTONES: usize = 200;
-/// Most nodes of which an operator has decided something.
+/// Includes lifted bans.
 const MAX_BANS: usize = 200;
 
-/// A key of the cluster.
+/// A cluster key and its activation time.
 #[derive(Clone, Debug)]
 pub struct ManagedKey {
     /// The key.
     pub key: ClusterKey,
-    /// Since when it seals, in milliseconds since the Unix epoch; `None` while it is only installed.
+    /// When the key became current, in milliseconds since the Unix epoch. `None` while it is only
+    /// installed.
     pub active_since: Option<u64>,
 }
 
-/// What an operator decided about a node last.
+/// The latest ban or unban of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BanEntry {
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the decision, in milliseconds since the Unix epoch.
     pub since: u64,
     /// Whether the node is refused.
     pub banned: bool,
 }
 
-/// One line of the state.
+/// One record of the state, as stored and gossiped.
 #[derive(Clone, Debug)]
 pub enum KeyRecord {
-    /// The cluster has this key.
+    /// A key in the ring.
     Key(ManagedKey),
-    /// The cluster has removed this key, at this time.
+    /// The tombstone of a key, with the time of its removal.
     Removed(KeyId, u64),
-    /// An operator has banned this node, or let it in again.
+    /// A node was banned or unbanned.
     Ban(NodeName, BanEntry),
 }
 
 impl KeyRecord {
-    /// A name that no other fact has, for gossip.
+    /// Returns the record's unique gossip key.
     pub fn gossip_name(&self) -> String {
         match self {
             Self::Key(entry) => format!("key.{}", entry.key.id()),
@@ -55,7 +56,7 @@ impl KeyRecord {
         }
     }
 
-    /// The fact as a line, with the secret if it has one.
+    /// Serializes the record, including any secret.
     pub fn to_line(&self) -> Zeroizing<String> {
         Zeroizing::new(match self {
             Self::Key(ManagedKey { key, active_since }) => {
@@ -79,7 +80,7 @@ impl KeyRecord {
         })
     }
 
-    /// The latest moment that it names.
+    /// Returns the latest time in the record.
     pub fn timestamp(&self) -> u64 {
         match self {
             Self::Key(entry) => entry
@@ -91,7 +92,7 @@ impl KeyRecord {
         }
     }
 
-    /// Reads what [`Self::to_line`] wrote.
+    /// Parses the output of [`Self::to_line`].
     pub fn parse(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
         match *words.as_slice() {
@@ -125,13 +126,13 @@ impl KeyRecord {
     }
 }
 
-/// Reads the public id of a key, eight hex digits.
+/// Parses a key id of exactly eight hex digits.
 pub fn parse_key_id(text: &str) -> Option<KeyId> {
     let id = u32::from_str_radix(text, 16).ok().map(KeyId);
     id.filter(|id| id.to_string() == text)
 }
 
-/// What a node knows.
+/// A node's view of the cluster's keys and bans.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterKeyState {
     keys: BTreeMap<KeyId, ManagedKey>,
@@ -140,8 +141,8 @@ pub struct ClusterKeyState {
 }
 
 impl ClusterKeyState {
-    /// What a key file says. It has no times of use, so they follow from the roles: the same on every node that has the
-    /// same file.
+    /// Builds the state for a key file. The file has no activation times, so they are derived
+    /// deterministically from the roles.
     pub fn from_ring(ring: &KeyRing) -> Self {
         let created_at = |role| ring.role(role).map(|entry| entry.key().created());
         let previous = created_at(KeyRole::Previous);
@@ -161,7 +162,7 @@ impl ClusterKeyState {
         state
     }
 
-    /// Joins a fact; returns whether anything is new.
+    /// Merges a record, and returns whether the state changed.
     pub fn merge(&mut self, record: KeyRecord) -> bool {
         match record {
             KeyRecord::Key(entry) => {
@@ -180,7 +181,7 @@ impl ClusterKeyState {
             KeyRecord::Removed(id, removed_at) => {
                 let is_target_or_pending =
                     |entry: &ManagedKey| entry.key.id() == id || entry.active_since.is_none();
-                // A node that knows no other key yet learns of the others first.
+                // Keep the last activated key until a successor is known.
                 if self.removed.contains_key(&id) || self.keys.values().all(is_target_or_pending) {
                     return false;
                 }
@@ -209,7 +210,7 @@ impl ClusterKeyState {
         }
     }
 
-    /// Everything, in an order in which another state can learn it.
+    /// Returns all records, in an order in which they can be merged.
     pub fn records(&self) -> impl Iterator<Item = KeyRecord> {
         let keys = self.sorted_keys().into_iter().cloned().map(KeyRecord::Key);
         let removed = self
@@ -223,7 +224,7 @@ impl ClusterKeyState {
         keys.chain(removed).chain(bans)
     }
 
-    /// The keys, those first that sealed first, and those last that are only installed.
+    /// Returns the keys in order of activation, followed by the pending ones.
     pub fn sorted_keys(&self) -> Vec<&ManagedKey> {
         let mut keys: Vec<&ManagedKey> = self.keys.values().collect();
         let sort_key = |entry: &&ManagedKey| {
@@ -238,7 +239,7 @@ impl ClusterKeyState {
         keys
     }
 
-    /// The key that seals.
+    /// Returns the key that is used for sealing.
     pub fn current(&self) -> Option<&ManagedKey> {
         let order = self.sorted_keys();
         order
@@ -246,28 +247,28 @@ impl ClusterKeyState {
             .rfind(|entry| entry.active_since.is_some())
     }
 
-    /// The key that will seal next.
+    /// Returns the installed key that will become current next.
     pub fn next_key(&self) -> Option<&ManagedKey> {
         let order = self.sorted_keys();
         order.into_iter().find(|entry| entry.active_since.is_none())
     }
 
-    /// Whether this key is known.
+    /// Finds a key by its id.
     pub fn get(&self, id: KeyId) -> Option<&ManagedKey> {
         self.keys.get(&id)
     }
 
-    /// Whether there is no place for another key.
+    /// Returns whether the ring has reached its size limit.
     pub fn is_full(&self) -> bool {
         self.keys.len() >= MAX_RING_KEYS
     }
 
-    /// Whether this key is known, or was.
+    /// Returns whether a key is in the ring or has a tombstone.
     pub fn has_seen(&self, id: KeyId) -> bool {
         self.keys.contains_key(&id) || self.removed.contains_key(&id)
     }
 
-    /// When a key ceased to seal; `None` while it seals or has yet to.
+    /// Returns when a key stopped being current, or `None` if it is current or pending.
     pub fn retired_at(&self, id: KeyId) -> Option<u64> {
         let order = self.sorted_keys();
         let mut later = order
@@ -277,7 +278,7 @@ impl ClusterKeyState {
         later.next()?.active_since
     }
 
-    /// The ring of these keys; `None` if there is none that seals.
+    /// Builds the key ring. Returns `None` if there is no current key.
     pub fn ring(&self) -> Option<KeyRing> {
         let (mut activated, pending): (Vec<&ManagedKey>, Vec<&ManagedKey>) = self
             .sorted_keys()
@@ -291,12 +292,13 @@ impl ClusterKeyState {
         Some(ring.with_old(old.chain(pending)))
     }
 
-    /// What an operator decided about this node last.
+    /// Returns the latest ban entry for a node.
     pub fn ban(&self, node: &NodeName) -> Option<BanEntry> {
         self.bans.get(node).copied()
     }
 
-    /// The bans that this node enforces. It may have taken the name of a banned node.
+    /// Returns the bans to enforce. The local name is excluded, because this node may have replaced
+    /// a banned one.
     pub fn bans_except(&self, local: &NodeName) -> BanList {
         let bans = self
             .bans
@@ -305,7 +307,7 @@ impl ClusterKeyState {
         bans.map(|(node, ban)| (node.clone(), ban.since)).collect()
     }
 
-    /// The banned names.
+    /// Returns the names of the banned nodes.
     pub fn banned(&self) -> impl Iterator<Item = &NodeName> {
         let bans = self.bans.iter().filter(|(_, ban)| ban.banned);
         bans.map(|(node, _)| node)
@@ -339,7 +341,7 @@ pub(super) mod tests {
     fn any_record() -> impl Strategy<Value = KeyRecord> {
         prop_oneof![
             4 => (0_u32..5, prop::option::of(0_u64..9)).prop_map(|(id, active_since)| KeyRecord::Key(test_key(id, active_since))),
-            // The last key of all always stays, so here it is never removed.
+            // Never remove key 4, because removing the last key is refused.
             1 => (0_u32..4).prop_map(|id| KeyRecord::Removed(KeyId(id), 1)),
             1 => (0_u64..9, any::<bool>()).prop_map(|(since, banned)| {
                 KeyRecord::Ban(NodeName::parse("n1").unwrap(), BanEntry { since, banned })

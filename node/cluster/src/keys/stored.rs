@@ -15,7 +15,7 @@ use super::file::{self, ForeignStateError};
 use super::state::ClusterKeyState;
 use crate::documents;
 
-/// What a node was started with, read from its disk.
+/// The key state loaded from disk at startup.
 #[derive(Clone, Debug)]
 pub struct StoredClusterKeys {
     pub(super) path: PathBuf,
@@ -29,10 +29,10 @@ pub struct StoredClusterKeys {
 }
 
 impl StoredClusterKeys {
-    /// Reads what the node has received since it was set up with this ring.
+    /// Loads the state file, and merges it with the configured ring.
     ///
     /// # Errors
-    /// A file is there, but cannot be read.
+    /// Fails if a file exists but cannot be read.
     pub fn open(config: &Config, ring: &KeyRing, lineage: &KeyLineage) -> anyhow::Result<Self> {
         let path = config.node.state_folder.join("keys");
         let state = file::open(&path, ring, lineage)?;
@@ -54,11 +54,12 @@ impl StoredClusterKeys {
         })
     }
 
-    /// Checks that the state folder belongs to this ring. Releases before 0.3 may have left no file `keys`, or that of an earlier
-    /// ring. Such a folder is adopted if its secrets open.
+    /// Checks that the state folder belongs to this ring. Releases before 0.3 may have left no
+    /// `keys` file, or one for an earlier ring. Such a folder is adopted if its secrets can be
+    /// decrypted.
     ///
     /// # Errors
-    /// [`ForeignStateError`]
+    /// [`ForeignStateError`] if it belongs to another ring.
     pub fn check_documents(
         &self,
         documents: &documents::LocalDocuments,
@@ -83,25 +84,26 @@ impl StoredClusterKeys {
             .ok_or_else(|| ForeignStateError::from_file(&self.path))
     }
 
-    /// Tells the network whom to admit. Call it before any peer can connect.
+    /// Installs the bans and join keys in the network layer. Call this before any peer can connect.
     pub fn set_admission(&self, board: &GossipBoard, local: &NodeName) {
         board.set_banned(self.state.bans_except(local));
         announce(board, self.join.as_ref());
     }
 
-    /// Whether the ring is that of a token that is being replaced. The state must then be written even if nothing changes: the last
-    /// token has only the new key, and a state that has never met that key would be taken for that of another cluster.
+    /// Returns whether the ring comes from a join token that is being replaced. The state must then
+    /// be written even if unchanged: the final token has only the new key, and a state file without
+    /// it would look like another cluster's.
     pub(super) fn is_being_replaced(&self) -> bool {
         self.join.is_some() && self.initial_keys.len() > 1
     }
 
-    /// The ring in force.
+    /// Returns the effective key ring.
     pub fn ring(&self) -> &Arc<KeyRing> {
         &self.ring
     }
 }
 
-/// The join keys that `castor join` has written; `None` on a node that knows no token.
+/// Reads the join keys written by `castor join`. Returns `None` if the node has no token.
 pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<JoinKeys>> {
     let path = config.cluster.join_keyring_file();
     let remedy = || format!("{}; `castor join` writes this file", path.display());
@@ -123,7 +125,7 @@ pub(super) struct JoinKeys {
 }
 
 impl JoinKeys {
-    /// Identifies the token, and shows no secret.
+    /// Returns a label that identifies the token without revealing it.
     pub(super) fn label(&self) -> String {
         let id = self.ring.current().id();
         match self.round {

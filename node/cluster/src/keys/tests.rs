@@ -1,4 +1,4 @@
-//! Tests that secrets among the documents outlive the keys that protected them, on real nodes.
+//! Tests on real nodes that secret documents outlive the keys that wrapped them.
 
 use castor_documents::{DocumentId, DocumentVersion};
 
@@ -45,7 +45,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
     let connected = || [&n1, &n2].iter().all(|node| node.has_document_peer());
     wait_until("the nodes know each other", connected).await;
 
-    // Both make a data key.
+    // Both nodes create a data key concurrently.
     let (first, second) = (vec![put_secret("a")], vec![put_secret("b")]);
     let (first, second) = tokio::join!(
         n1.documents.commit(first, "jane"),
@@ -68,7 +68,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
     let same = n1.documents.commit(vec![put_secret("a")], "jane").await;
     assert!(same.unwrap().versions.is_empty(), "it says the same");
 
-    // The first key of the ring is gone, on both nodes.
+    // Remove the initial key on both nodes.
     n1.key_manager.rotate().await.unwrap();
     n2.key_manager.remove(KeyId(1), true).await.unwrap();
     for node in [n1, n2] {
@@ -76,7 +76,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
         node.cluster.shutdown().await;
     }
     cluster.seeds.clear();
-    // A copy of the disk, because this process still has the file open.
+    // Restart from a copy, because this process still has the store open.
     let copy = dir.path().join("again");
     std::fs::create_dir_all(copy.join("n1")).unwrap();
     for file in ["documents", "documents-wal", "keys"] {
@@ -91,7 +91,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
         assert!(!disk.windows(7).any(|bytes| bytes == b"PRIVATE"), "{file}");
     }
 
-    // A backup has versions and ring, and is enough for a cluster with other keys.
+    // The versions and the ring are enough to restore into a cluster with other keys.
     let ring = KeyRing::parse(&n1.cluster.handle().keyring().format()).unwrap();
     let other = TestCluster::new("production", 9)
         .start("m1", dir.path())

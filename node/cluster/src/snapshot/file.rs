@@ -1,8 +1,9 @@
-//! The file in which a node keeps the sessions while the whole cluster is stopped.
+//! The file format of a session snapshot.
 //!
-//! Version 1: the line `castor-sessions-v1`, then blocks: length (4 bytes, little-endian), key id (4), nonce (24),
-//! ciphertext and tag. The first block has the [`SnapshotHeader`], the others lists of entries, the last one an empty list. Each
-//! block is bound to its place, so none can be moved, left out or taken from another file.
+//! Version 1 is the line `castor-sessions-v1`, followed by blocks: length (4 bytes, little-endian),
+//! key id (4), nonce (24), ciphertext and tag. The first block holds the [`SnapshotHeader`], the
+//! others hold lists of entries, and an empty list ends the file. Each block is bound to its index
+//! and the stop id, so blocks cannot be reordered, dropped or copied from another snapshot.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read as _, Write as _};
@@ -25,15 +26,14 @@ const MAGIC: &[u8] = b"castor-sessions-v1\n";
 /// A block ends when it has this many bytes or entries.
 const BLOCK_BYTES: usize = 512 << 10;
 const BLOCK_ENTRIES: usize = 2_000;
-/// No block is larger: the last entry of a block may have 64 KiB and a list of applications.
+/// A block can exceed `BLOCK_BYTES` by one entry, which has up to 64 KiB plus its visited services.
 const MAX_BLOCK_BYTES: usize = 4 << 20;
 
-/// What the file is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SnapshotHeader {
-    /// The stop that all these members agreed on.
+    /// Identifies the shutdown.
     pub(super) stop_id: String,
-    /// The nodes that were stopped, each with the process that ended.
+    /// The members that were stopped.
     pub(super) members: Vec<Member>,
     /// Ticket time minus the date, in milliseconds, when the node was stopped.
     pub(super) clock_offset_ms: i64,
@@ -68,16 +68,16 @@ impl SnapshotWriter<'_> {
     }
 }
 
-/// The head is read before its stop is known.
+/// The header is not bound to the stop id, which is unknown until the header is read.
 fn associated_data(stop_id: &str, block_index: u64) -> Vec<u8> {
     let stop_id = if block_index == 0 { "" } else { stop_id };
     [&block_index.to_le_bytes()[..], stop_id.as_bytes()].concat()
 }
 
-/// Writes all sessions and proxy-granting tickets, and the marks of ended ones; returns how many.
+/// Writes all sessions, PGTs and their tombstones, and returns the number of entries.
 ///
 /// # Errors
-/// The file cannot be written.
+/// Fails if the file cannot be written.
 pub(super) fn write(
     path: &Path,
     header: &SnapshotHeader,
@@ -137,7 +137,6 @@ pub(super) fn write(
     Ok(count)
 }
 
-/// A file that is being read.
 pub(super) struct SnapshotReader<'a> {
     file: BufReader<File>,
     ring: &'a KeyRing,
@@ -146,10 +145,10 @@ pub(super) struct SnapshotReader<'a> {
 }
 
 impl<'a> SnapshotReader<'a> {
-    /// Reads the head; `None` if there is no file.
+    /// Opens a snapshot and reads its header. Returns `None` if there is no file.
     ///
     /// # Errors
-    /// It cannot be read, is of another version, or was changed.
+    /// Fails if the file is unreadable, corrupt or of another version.
     pub(super) fn open(path: &Path, ring: &'a KeyRing) -> anyhow::Result<Option<Self>> {
         let file = match File::open(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -178,10 +177,10 @@ impl<'a> SnapshotReader<'a> {
         Ok(Some(reader))
     }
 
-    /// The next entries; none at the end of the file.
+    /// Reads the next block of entries. An empty list marks the end.
     ///
     /// # Errors
-    /// The file was changed, or is cut off.
+    /// Fails if the file is corrupt or truncated.
     pub(super) fn next_entries(&mut self) -> anyhow::Result<Vec<Entry>> {
         let entries: Vec<Entry> = codec::decode(&self.read_block()?)?;
         ensure!(

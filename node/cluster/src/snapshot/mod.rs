@@ -1,13 +1,15 @@
-//! Stops the whole cluster together, and keeps its sessions meanwhile.
+//! Coordinates a shutdown of the whole cluster, and preserves its sessions.
 //!
-//! `castor shutdown` tells all nodes to stop. Each finishes what was begun, closes its listeners, and says so. When all
-//! have, nothing can change any more: each writes what it has to its disk, and the file counts only when all have written.
-//! At the next start the nodes take the sessions back when more than half of the stopped ones are there with their files, and
-//! each puts its file away before any of them serves. So no file is used twice, and a session that somebody has ended since
-//! does not come back. Service tickets and votes are never kept.
+//! After `castor shutdown`, each node finishes its requests, closes its listeners and announces
+//! that. Once all have, the state is frozen and each node writes a snapshot. The snapshots are
+//! committed only after all are written.
 //!
-//! Promises: a step that fails costs the sessions, never their correctness; the log says why, and the node starts all the
-//! same.
+//! At the next start, the sessions are restored if a majority of the stopped nodes return with
+//! their snapshots. Each marks its file as consumed before any of them serves, so a snapshot is
+//! never used twice and cannot revive a session that has ended since. Service tickets and votes are
+//! not saved.
+//!
+//! If a step fails, the sessions are lost, the reason is logged, and the node still starts.
 
 mod file;
 
@@ -32,35 +34,36 @@ use castor_ops::lifecycle;
 use castor_util::clock::{Rng, timer_now};
 use file::{SnapshotHeader, SnapshotReader};
 
-/// The note that stops all nodes: the processes that it is for.
+/// The gossip prefix of the shutdown request. Its value lists the incarnations to stop.
 const ALL: &str = "stop-all";
-/// The note that says how far a node has come, and in which stop.
+/// The gossip prefix of a node's current step and stop id.
 const STEP_PREFIX: &str = "stop-step";
-/// How long the nodes may need to finish what was begun, beyond `cluster.drain_timeout`.
+/// How long nodes may take to close, in addition to `cluster.drain_timeout`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the slowest disk may take.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a node stays for the others to learn that it has finished: gossip needs half a second.
+/// How long a node stays up so that its peers see its commit. Gossip takes about half a second.
 const COMMIT_LINGER: Duration = Duration::from_secs(2);
-/// How long a node without a file waits to hear of others that have one.
+/// How long to wait for peers to announce their snapshots.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before a busy replica is asked again.
+/// The pause before retrying a busy replica.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// Tickets end by ticket time. When that was set anew by more than this, they would end at a wrong time.
+/// If ticket time has shifted against the date by more than this, restored tickets would expire at
+/// the wrong time.
 const MAX_CLOCK_SHIFT_MS: u64 = 60_000;
 
-/// How far a node has come. Each step includes those before it.
+/// A node's progress in saving and restoring a snapshot. Each step implies the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SnapshotStep {
-    /// It takes no requests any more.
+    /// The node accepts no more requests.
     Closed,
-    /// Its file is written.
+    /// Its temporary file is written.
     Written,
-    /// Its file counts.
+    /// The file has its final name.
     Committed,
-    /// It has started again, and has the file.
+    /// The node has restarted and found the file.
     Restarted,
-    /// It will not use the file again.
+    /// The node will not use the file again.
     Consumed,
 }
 
@@ -88,7 +91,7 @@ impl SnapshotStep {
     }
 }
 
-/// Knows how a node stops and starts together with the others; cheap to clone.
+/// Coordinates cluster shutdown and session restore. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SessionSnapshots {
     handle: ReplicationHandle,
@@ -100,7 +103,7 @@ pub struct SessionSnapshots {
 }
 
 impl SessionSnapshots {
-    /// For a node with this configuration.
+    /// Creates the coordinator for this node.
     pub fn new(config: &Config, handle: ReplicationHandle, rng: Rng) -> Self {
         Self {
             handle,
@@ -112,12 +115,10 @@ impl SessionSnapshots {
         }
     }
 
-    // ---- stopping ----------------------------------------------------------------------------
-
-    /// Tells all nodes to stop. Returns their names.
+    /// Requests all nodes to stop, and returns their names.
     ///
     /// # Errors
-    /// Some node cannot be told, or replication cannot answer.
+    /// Fails during an upgrade, or if a node or replication is unavailable.
     pub async fn request_shutdown(&self) -> anyhow::Result<Vec<NodeName>> {
         let status = self.handle.status().await?;
         ensure!(
@@ -145,7 +146,7 @@ impl SessionSnapshots {
         Ok(members.into_iter().map(|member| member.node).collect())
     }
 
-    /// Returns when an operator stops all nodes, this one included.
+    /// Waits until an operator requests a cluster shutdown.
     pub async fn wait_for_shutdown(&self) {
         let board = self.handle.board();
         let (mut local, mut others) = (board.own_notes(), board.peer_notes());
@@ -165,7 +166,7 @@ impl SessionSnapshots {
         }
     }
 
-    /// Whether an operator has stopped all nodes while this process was one of them.
+    /// Returns whether a cluster shutdown that includes this process has been requested.
     pub async fn is_shutdown_requested(&self) -> bool {
         let Ok(status) = self.handle.status().await else {
             return false;
@@ -177,8 +178,9 @@ impl SessionSnapshots {
             .any(|list| list.split(' ').any(|incarnation| incarnation == me))
     }
 
-    /// When an operator stops the whole cluster: waits until all nodes know it, and keeps the sessions if that is wanted. Call
-    /// it when this node takes no requests any more, and the others can still be reached.
+    /// During a cluster shutdown, waits for all nodes to close, and saves the sessions if snapshots
+    /// are enabled. Call this after the listeners are closed, but while the peers are still
+    /// reachable.
     pub async fn save(&self) {
         let temp_path = self.path.with_extension("part");
         match self.try_save(&temp_path).await {
@@ -195,11 +197,11 @@ impl SessionSnapshots {
                 "some nodes may still be running"
             ),
         }
-        // Whatever is left did not count.
+        // Remove an uncommitted snapshot.
         let _ = std::fs::remove_file(&temp_path);
     }
 
-    /// Returns how many entries were written; `None` if other nodes go on.
+    /// Returns the number of entries written, or `None` if no snapshot is due.
     async fn try_save(&self, temp_path: &Path) -> anyhow::Result<Option<u64>> {
         let status = self.handle.status().await?;
         if !self.is_shutdown_requested().await {
@@ -218,7 +220,7 @@ impl SessionSnapshots {
         )
         .await
         .context("not every node has stopped")?;
-        // A node that has not started yet has nothing new, and may still have the file of the last stop.
+        // A node that never bootstrapped has nothing new, and may still have the previous snapshot.
         if !self.enabled || !self.handle.progress().borrow().bootstrapped {
             return Ok(None);
         }
@@ -240,7 +242,7 @@ impl SessionSnapshots {
         .await
         .context("not every node has written its file")?;
         std::fs::rename(temp_path, &self.path).with_context(|| self.path.display().to_string())?;
-        // Who does not hear of it in time does without its file: more than half are enough.
+        // A peer that misses this loses only its own snapshot. A majority is enough.
         let _ = self
             .barrier(
                 &participants,
@@ -252,9 +254,7 @@ impl SessionSnapshots {
         Ok(Some(count))
     }
 
-    // ---- starting ----------------------------------------------------------------------------
-
-    /// Takes the sessions back that the cluster kept when it was stopped, and lets the node start.
+    /// Restores the sessions from a snapshot, if possible, and then lets the node start.
     pub async fn restore(self) {
         let consumed_path = self.path.with_extension("taken");
         match self.try_restore(&consumed_path).await {
@@ -271,7 +271,7 @@ impl SessionSnapshots {
             }
         }
         let _ = std::fs::remove_file(&consumed_path);
-        // Others must not count on a file that is gone.
+        // Withdraw the announcement, because the file is gone.
         let _ = self
             .handle
             .board()
@@ -313,7 +313,8 @@ impl SessionSnapshots {
             )
             .await
             .context("too few of the stopped nodes are back")?;
-            // One that is missing may serve already, and sessions may have been ended there.
+            // Wait briefly for the rest. One of them may already be serving, and have ended
+            // sessions.
             let _ = self
                 .barrier(
                     &members,
@@ -347,7 +348,7 @@ impl SessionSnapshots {
             result = self.barrier(&members, majority, (SnapshotStep::Consumed, &stop_id), self.restore_timeout) => {
                 result.context("too few of the stopped nodes are resuming their sessions")?;
             }
-            // The others were faster, and have given this node the sessions already.
+            // The peers were faster, and this node has already bootstrapped from them.
             _ = progress.wait_for(|progress| progress.bootstrapped) => return Ok(None),
         }
         let mut reader = SnapshotReader::open(consumed_path, &ring)?.context("the file is gone")?;
@@ -362,7 +363,8 @@ impl SessionSnapshots {
         }
     }
 
-    /// A node that has no file, because its disk is new, does not start an empty cluster beside others that have one.
+    /// Keeps a node without a snapshot from starting an empty cluster while its peers restore
+    /// theirs.
     async fn wait_for_peer_restore(&self) {
         if !self.enabled {
             return;
@@ -386,9 +388,7 @@ impl SessionSnapshots {
         }
     }
 
-    // ---- what the nodes tell each other ------------------------------------------------------
-
-    /// Says that this node has come so far, and waits until `enough` of the members have, too.
+    /// Announces a step, and waits until `required` members, including this one, have reached it.
     async fn barrier(
         &self,
         members: &[Member],
@@ -421,7 +421,7 @@ impl SessionSnapshots {
         }
     }
 
-    /// Sealed, so that only a node with the cluster's keys can say it.
+    /// Gossips a sealed value, which only a holder of the cluster's keys can produce.
     fn publish_sealed(&self, prefix: &str, text: &str) -> anyhow::Result<()> {
         let ring = self.handle.keyring();
         let nonce = self.rng.bytes();
@@ -476,7 +476,7 @@ fn is_serving(peer: &PeerStatus) -> bool {
     peer.present && matches!(peer.phase, Some(Phase::Ready | Phase::Draining))
 }
 
-/// All members, in the same order on every node.
+/// Returns all members, in the same order on every node.
 fn sorted_members(me: Member, peers: &[PeerStatus]) -> Vec<Member> {
     let peers = peers.iter().filter_map(|peer| peer.member.clone());
     let mut members: Vec<Member> = peers.chain([me]).collect();
@@ -484,7 +484,7 @@ fn sorted_members(me: Member, peers: &[PeerStatus]) -> Vec<Member> {
     members
 }
 
-/// The name of a stop: the processes that end with it.
+/// Identifies a shutdown by the incarnations that it stops.
 fn compute_stop_id(members: &[Member]) -> String {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 stop v1");
     for member in members {

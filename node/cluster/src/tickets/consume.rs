@@ -1,7 +1,7 @@
 //! Consumes service and proxy tickets.
 //!
-//! The ticket is consumed first and checked afterwards (rule 11), so it is used up even if the check fails. If a
-//! trusted proxy sends the request again, it has the same claim id and gets the same answer.
+//! A ticket is consumed before it is checked (rule 11), so it is used up even if validation fails.
+//! If a trusted proxy retries the request, it has the same claim id and gets the same result.
 
 use castor_proto::ids::{ClaimId, WallMs};
 use castor_proto::seal::KeyPurpose;
@@ -10,7 +10,7 @@ use castor_replication::engine::ClaimOutcome;
 
 use super::{Replica, Session, Tickets};
 
-/// The parts of an HTTP request that can change the answer to its ticket.
+/// The parts of a validation request that can affect its response.
 #[derive(Debug, Clone, Copy)]
 pub struct ClaimRequest<'a> {
     /// The request id of a trusted proxy, or random.
@@ -34,7 +34,7 @@ pub struct ClaimRequest<'a> {
 pub struct ClaimedTicket {
     /// The content of the ticket itself.
     pub payload: Payload,
-    /// The session whose login it stands for.
+    /// The session in which the user logged in.
     pub session: Session,
     /// The session first, then each proxy-granting ticket in the chain.
     pub ancestors: Vec<TicketKey>,
@@ -42,10 +42,10 @@ pub struct ClaimedTicket {
     pub created: WallMs,
 }
 
-/// What is known of a ticket that was presented.
+/// Details of a presented ticket, for the audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TicketDetails {
-    /// The person, unless this node has forgotten the session.
+    /// The user name, unless this node no longer has the session.
     pub user: Option<String>,
     /// The URL for which the ticket was issued.
     pub service: String,
@@ -75,7 +75,7 @@ impl From<&ClaimedTicket> for TicketDetails {
     }
 }
 
-/// Why a ticket is refused.
+/// Why a ticket is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TicketRejection {
     /// It was never issued.
@@ -91,7 +91,7 @@ pub enum TicketRejection {
 }
 
 impl TicketRejection {
-    /// The reason for the audit record.
+    /// Returns the reason for the audit log.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unknown | Self::Forgotten => "never issued, or forgotten",
@@ -114,11 +114,11 @@ pub enum ConsumeOutcome {
 }
 
 impl Replica {
-    /// The claim id (rule 4). Its key is the one under which the ticket's id was made. So the claim id stays the same
-    /// if the cluster changes its keys before the request is sent again.
+    /// Computes the claim id (rule 4). It uses the key that the ticket was issued under, so a key
+    /// rotation before a retry does not change it.
     pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
         let ring = self.keyring();
-        // The current key comes first, and needs no check: it is the default.
+        // Skip the current key, which comes first and is the fallback.
         let issuing_key = ring
             .iter()
             .skip(1)
@@ -155,7 +155,7 @@ impl Tickets {
         if session.destroyed.is_some() {
             return ConsumeOutcome::Rejected(TicketRejection::SessionEnded);
         }
-        // A later release wrote something that this one does not understand. A node of that release can answer.
+        // The ticket has fields from a later release. Leave it to a node that runs that release.
         if !(session.is_understood && self.handle.store().understands(&body.fields)) {
             return ConsumeOutcome::Undecided;
         }
@@ -189,7 +189,7 @@ impl Tickets {
         }
     }
 
-    /// What this node still knows of a refused ticket.
+    /// Returns the details of a rejected ticket, if this node still has them.
     pub async fn describe_rejected(
         &self,
         ticket: &TicketId,
@@ -213,7 +213,7 @@ impl Tickets {
 
 fn claim_id(key: &[u8; 32], request: &ClaimRequest<'_>) -> ClaimId {
     let mut hasher = blake3::Hasher::new_keyed(key);
-    // The length comes before each text, so that different requests never produce the same bytes.
+    // Prefix each field with its length, so that different requests never produce the same bytes.
     let mut text = |text: Option<&str>| {
         let text = text.unwrap_or("\u{0}");
         hasher.update(&(text.len() as u64).to_le_bytes());

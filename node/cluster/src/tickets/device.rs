@@ -1,18 +1,20 @@
-//! Brings a device that shows a code together with the person who types it. Any node takes any step.
+//! State of the OAuth device authorization grant. Any node can handle any step.
 //!
-//! | what is kept | its id is made of | who looks for it |
+//! | Entry | Its id is | Looked up by |
 //! |---|---|---|
-//! | the request of the device | the typed code | the node where the person is |
-//! | the right to answer it | chance; it stands in the request, and in what the device holds | whoever wants to answer |
-//! | the answer | the right to answer | the node that the device asks |
+//! | request | derived from the user code | the node that the user visits |
+//! | decision ticket | random; held by the request and the device | the node that takes the decision |
+//! | decision | derived from the decision ticket | the node that the device polls |
 //!
-//! StoredDeviceRequest and answer are proxy-granting tickets whose ids nobody learns, like a [grant](super::GrantId). All connected nodes have them
-//! before device or person hear of it, so they survive as long as one node does.
+//! Like a [grant](super::GrantId), the request and the decision are stored as PGTs whose ids are
+//! never disclosed. All connected nodes have them before the device or the user gets a response, so
+//! they survive as long as one node does.
 //!
-//! The right to answer is a transient ticket. A majority of the nodes in its view, usually two of three, decides who uses it (rule 7).
-//! So of two people who type the same code one at most can answer, and with one dead node this goes on. If a node dies between the
-//! use of the right and the answer, the device hears nothing until its code expires, and begins anew. In no case does it get the
-//! tokens of somebody whose answer was not taken.
+//! The decision ticket is a transient ticket, consumed by a majority of its view (rule 7). If two
+//! users enter the same code, at most one can decide, and one failed node out of three is
+//! tolerated. If a node fails between consuming the ticket and storing the decision, the device
+//! waits until its code expires and starts over. It never receives the tokens of a user whose
+//! decision was not accepted.
 
 use std::time::Duration;
 
@@ -29,35 +31,35 @@ use castor_replication::engine::NewReusableTicket;
 
 use super::{Replica, TicketError};
 
-/// Tells answers from other entries that belong to a ticket.
+/// Separates decisions from other entries derived from a ticket.
 const DECISION_LABEL: &[u8] = b"device\0";
-/// Devices begin without a sign-in. With this many transient tickets on a node they have to wait, so that they leave room for
-/// others.
+/// Device requests need no login. Above this number they are refused, so that they cannot crowd out
+/// other transient tickets.
 const MAX_TRANSIENT_TICKETS: i64 = 50_000;
-/// What stands in the ids of requests in place of a node.
+/// Takes the place of the issuer in the id of a request.
 const PSEUDO_NODE: &str = "device";
 
-/// What a device wants.
+/// A pending device authorization request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDeviceRequest {
-    /// The right to answer it.
+    /// The single-use ticket that a decision consumes.
     pub decision_ticket: TicketId,
-    /// What the caller has kept with it.
+    /// The caller's data.
     pub payload: String,
 }
 
-/// What the person says.
+/// The user's decision on a device request.
 #[derive(Clone, PartialEq, Eq)]
 pub enum DeviceDecision {
-    /// Yes, and the device may have this.
+    /// The request is approved, with the caller's data for the device.
     Approved(String),
-    /// No.
+    /// The request is denied.
     Denied,
 }
 
 impl Replica {
-    /// Keeps a request under the code that the person will type. `application` tells operators who has it. Returns the right to
-    /// answer it; `None` if another device shows the same code now.
+    /// Stores a request under its user code, and returns the decision ticket. Returns `None` if the
+    /// code is already in use. `client` is shown to operators.
     ///
     /// # Errors
     /// [`TicketError::Full`] or [`TicketError::Unavailable`].
@@ -88,10 +90,10 @@ impl Replica {
         Ok(Some(decision_ticket))
     }
 
-    /// The request of the device that shows this code, if there is one.
+    /// Finds the request for a user code.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: another node may be able to answer.
+    /// [`TicketError::Unavailable`] if another node may be able to find it.
     pub async fn find_device_request(
         &self,
         user_code: &str,
@@ -118,11 +120,11 @@ impl Replica {
         Ok(None)
     }
 
-    /// Answers a request, once. `who` names the answer, also when its request is sent again. Returns whether it counts: somebody else
-    /// may have been quicker, or the code is too old.
+    /// Records the decision on a request. `claimant` must stay the same across retries. Returns
+    /// false if the request was already decided or has expired.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: nobody has decided, so the person can try again.
+    /// [`TicketError::Unavailable`] if nothing was decided. The user can try again.
     pub async fn decide_device_request(
         &self,
         decision_ticket: &TicketId,
@@ -131,7 +133,7 @@ impl Replica {
         decision: DeviceDecision,
         lifetime: Duration,
     ) -> Result<bool, TicketError> {
-        // Another answer of the same person is another attempt.
+        // The opposite decision by the same user is not a retry.
         let claimant = match &decision {
             DeviceDecision::Approved(_) => format!("yes {claimant}"),
             DeviceDecision::Denied => format!("no {claimant}"),
@@ -156,7 +158,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// What the person has said; `None` if nothing yet, or if only a node knows that does not answer.
+    /// Returns the decision, or `None` if there is none yet or only an unreachable node has it.
     pub async fn find_device_decision(&self, decision_ticket: &TicketId) -> Option<DeviceDecision> {
         let (id, _) = self.derive_id(DECISION_LABEL, TicketKind::Pgt, decision_ticket)?;
         match self.handle.look_up_key(id.key()).await {
@@ -188,7 +190,7 @@ impl Replica {
             payload: Payload::Pgt(Pgt {
                 principal: Principal::default(),
                 callback: client.to_owned(),
-                // Operators do not see them.
+                // This field is not shown to operators.
                 proxies: texts,
             }),
             key_id: Some(key_id),
@@ -206,7 +208,7 @@ fn stored_texts(payload: &Payload) -> &[String] {
     }
 }
 
-/// The id of the request behind a code, the same on every node.
+/// Derives the id of a request from its user code, identically on every node.
 fn device_request_id(key: &KeyEntry, user_code: &str) -> Option<TicketId> {
     let mut hasher = blake3::Hasher::new_keyed(key.subkey(KeyPurpose::Derive));
     hasher.update(b"device code\0").update(user_code.as_bytes());

@@ -1,12 +1,12 @@
-//! What an application may do in a person's name after a sign-in by OpenID Connect or OAuth 2: a *grant*.
+//! OAuth grants: the authorization that a client holds after an OIDC or OAuth 2 login.
 //!
-//! The authorization code has a service ticket, which is used once. The name of the grant is derived from it. So a node that gets the code a
-//! second time can end the grant, whether the first one has answered yet or not. Access tokens name the grant, and need no entry of
-//! their own. Only a grant with refresh tokens has one (rule 37). It is a proxy-granting ticket whose id nobody learns, so it cannot
-//! be used as one.
+//! An authorization code contains a single-use service ticket, from which the grant's id is
+//! derived. A node that sees a code replayed can therefore revoke the grant, even before the first
+//! request has completed. Access tokens refer to the grant and need no entry. Only a grant with
+//! refresh tokens is stored (rule 37), as a PGT whose id is never disclosed.
 //!
-//! With `offline_access`, a grant has a session of its own, which goes on when the person signs out. It is derived from the code,
-//! too. Operators find it among the sessions of the person, and can end it there.
+//! With `offline_access`, a grant has its own session, which survives a logout. Its id is also
+//! derived from the code. Operators see it among the user's sessions, and can end it there.
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::{ExtensionField, Fields, OFFLINE};
@@ -19,13 +19,13 @@ use castor_user::{SessionData, User, UserName};
 use super::session::created_session;
 use super::{Replica, RetryMode, Session, SessionLookup, TicketError, Tickets};
 
-/// What nodes read that know sessions without a browser.
+/// The format name that a node announces if it supports offline sessions.
 pub const OFFLINE_ACCESS_FORMAT: &str = "offline-access";
 
-/// Most sessions that one application keeps of one person, such as those of several devices.
+/// The limit per user and client. A user may have several devices.
 const MAX_OFFLINE_SESSIONS: usize = 20;
 
-/// Names a grant and the session that it hangs on. Only sealed values may have it.
+/// Identifies a grant and its session. It may leave the server only in sealed values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GrantId {
     /// The session.
@@ -34,17 +34,17 @@ pub struct GrantId {
     pub key: TicketKey,
 }
 
-/// To whom a session of `offline_access` belongs.
+/// Marks a session as belonging to a client with `offline_access`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfflineAccess {
-    /// The session in which somebody allowed it.
+    /// The session in which the user granted access.
     pub browser_session: TicketKey,
-    /// The client id of the application.
+    /// The client that holds the session.
     pub client_id: String,
 }
 
 impl OfflineAccess {
-    /// What the fields of a ticket say; `None` if it belongs to a browser.
+    /// Decodes a ticket's fields. Returns `None` for a browser session.
     pub fn from_fields(fields: &Fields) -> Option<Self> {
         let (from, application) = fields.get(OFFLINE)?.split_first_chunk()?;
         Some(Self {
@@ -63,20 +63,20 @@ impl OfflineAccess {
     }
 }
 
-/// What an application gets for its refresh token.
+/// The result of presenting a refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefreshOutcome {
-    /// The token with this number, which may be the same.
+    /// The client receives the token with this number, which may be unchanged.
     Next(u64),
-    /// Nothing, because the grant has ended.
+    /// The grant had already ended.
     Ended,
-    /// Nothing, and the grant has ended now: this token was replaced long ago, so two have it.
+    /// The token was replaced long ago, so it must have been copied. The grant is now revoked.
     Reused,
 }
 
 impl Replica {
-    /// The id of an entry that belongs to a ticket, and the key with which both were made; `None` if this cluster has not made the
-    /// ticket. `label` tells such entries apart.
+    /// Derives an id from a ticket, with `label` for domain separation. Also returns the id of the
+    /// key used. Returns `None` if this cluster did not issue the ticket.
     pub(super) fn derive_id(
         &self,
         label: &[u8],
@@ -98,8 +98,7 @@ impl Replica {
 }
 
 impl Tickets {
-    /// The id of the grant that belongs to the ticket of a code, or of its session for `offline_access`, and the key behind them;
-    /// `None` if this cluster has not made the code.
+    /// Derives the id of a code's grant, or of its offline session if `kind` is a TGT.
     fn derive_from_code(&self, code: &TicketId, kind: TicketKind) -> Option<(TicketId, u32)> {
         match kind {
             TicketKind::Tgt => self.derive_id(b"offline\0", kind, code),
@@ -107,7 +106,7 @@ impl Tickets {
         }
     }
 
-    /// The grant of the ticket of a code that was used within this session.
+    /// Returns the id of the grant for a code's ticket.
     pub fn grant_id(&self, code: &TicketId, session: TicketKey) -> Option<GrantId> {
         let (id, _) = self.derive_from_code(code, TicketKind::Pgt)?;
         Some(GrantId {
@@ -116,14 +115,15 @@ impl Tickets {
         })
     }
 
-    /// Whether an application can have `offline_access` now: every node must know that no browser has such a session.
+    /// Returns whether `offline_access` can be granted. Every node must be able to distinguish
+    /// offline sessions from browser sessions.
     pub fn supports_offline_access(&self) -> bool {
         self.all_support_format(OFFLINE_ACCESS_FORMAT)
             && self.handle.store().upgrade() != UpgradeState::Open
     }
 
-    /// Gives the application a session of its own, which goes on when `session` ends. Returns when every peer has it, or after one
-    /// second.
+    /// Starts a session for a client, which outlives `session`. Returns when every peer has it, or
+    /// after one second.
     ///
     /// # Errors
     /// [`TicketError::Full`], [`TicketError::TooLarge`] or [`TicketError::Unavailable`].
@@ -160,8 +160,8 @@ impl Tickets {
         created_session(self.handle.create(new).await?)
     }
 
-    /// Applications forget tokens, and ask for others. So only the newest sessions that they have of one user stay.
-    /// Returns how many it has ended.
+    /// Ends a client's oldest offline sessions for a user beyond the limit, because clients discard
+    /// tokens and request new ones. Returns the number ended.
     pub async fn prune_offline_sessions(&self, user: &UserName, application: &str) -> usize {
         let store = self.handle.store();
         let belongs_to_client = |key: &TicketKey| {
@@ -184,8 +184,8 @@ impl Tickets {
         ended
     }
 
-    /// Lets a grant have refresh tokens. Its first one has the number 1. `application` tells operators who has it. Returns when
-    /// every peer has it, or after one second.
+    /// Stores a grant so that it can have refresh tokens, numbered from 1. `client` is shown to
+    /// operators. Returns when every peer has it, or after one second.
     ///
     /// # Errors
     /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
@@ -204,7 +204,7 @@ impl Tickets {
             idle_ms: 0,
             ancestors: vec![session],
             payload: Payload::Pgt(Pgt {
-                // The session has the person.
+                // The user is stored in the session.
                 principal: Principal::default(),
                 callback: client.to_owned(),
                 proxies: Vec::new(),
@@ -216,10 +216,11 @@ impl Tickets {
         Ok(())
     }
 
-    /// When a grant with refresh tokens ends; `None` if it has ended. The caller checks its session.
+    /// Returns the expiry of a stored grant, or `None` if it has ended. The caller must check its
+    /// session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: another node may be able to answer.
+    /// [`TicketError::Unavailable`] if another node may be able to find it.
     pub async fn find_grant(
         &self,
         grant: GrantId,
@@ -229,7 +230,7 @@ impl Tickets {
         Ok(entry.map(|ticket| ticket.body.hard_expiry))
     }
 
-    /// When a grant was last refreshed, as far as this node knows; `None` if it has no refresh tokens.
+    /// Returns the last refresh known to this node, or `None` if the grant has no refresh tokens.
     pub fn last_refresh(&self, grant: GrantId) -> Option<WallMs> {
         Some(self.handle.store().find(&grant.key)?.last_used)
     }
@@ -247,10 +248,10 @@ impl Tickets {
         Ok(self.handle.touch(session).await?)
     }
 
-    /// Tells which refresh token follows the one with this number. [`Self::find_grant`] has found the grant.
+    /// Decides which refresh token follows the `presented` one. Call [`Self::find_grant`] first.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: another node may be able to answer.
+    /// [`TicketError::Unavailable`] if this node cannot decide.
     pub async fn refresh(
         &self,
         grant: GrantId,
@@ -264,15 +265,16 @@ impl Tickets {
         })
     }
 
-    /// Whether a grant was ended before its time.
+    /// Returns whether a grant was revoked.
     pub fn is_grant_revoked(&self, grant: TicketKey) -> bool {
         self.handle.store().is_destroyed(&grant)
     }
 
-    /// Ends a grant with all its tokens, and the session that it has for itself. Returns when every peer knows, or after one second.
+    /// Revokes a grant with all its tokens, and ends its offline session. Returns when every peer
+    /// has acknowledged, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the grant has not ended.
+    /// [`TicketError::Unavailable`] if the grant is still valid.
     pub async fn end_grant(&self, grant: GrantId) -> Result<(), TicketError> {
         self.end_by_key(grant.key, TicketKind::Pgt).await?;
         match self.find_session_by_key(grant.session).await {
@@ -283,18 +285,18 @@ impl Tickets {
         }
     }
 
-    /// Ends the session that an application has for itself.
+    /// Ends a client's offline session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: it goes on.
+    /// [`TicketError::Unavailable`] if the session is still valid.
     pub async fn end_offline_session(&self, session: TicketKey) -> Result<(), TicketError> {
         self.end_by_key(session, TicketKind::Tgt).await
     }
 
-    /// Ends what an application got for a code, or is about to get.
+    /// Revokes the grant and offline session of a code, even if they are still being created.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: its tokens may go on.
+    /// [`TicketError::Unavailable`] if the tokens may still be valid.
     pub async fn revoke_by_code(&self, code: &TicketId) -> Result<(), TicketError> {
         for kind in [TicketKind::Pgt, TicketKind::Tgt] {
             if let Some((id, _)) = self.derive_from_code(code, kind) {

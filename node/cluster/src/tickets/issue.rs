@@ -6,13 +6,13 @@ use castor_replication::engine::NewSingleUseTicket;
 use super::{Session, TicketError, Tickets};
 
 impl Tickets {
-    /// Issues a service ticket within a session, which counts as a use of the session. Returns when a majority of the
-    /// view has the ticket and the session has the application.
+    /// Issues a service ticket, and marks the session as used. Returns when a majority of the view
+    /// has the ticket and the visit is recorded.
     ///
-    /// `life_seconds` is the lifetime in the service definition, if it sets one.
+    /// `lifetime_secs` is the lifetime from the service definition, if it sets one.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`] if the session has ended meanwhile.
+    /// [`TicketError::SessionEnded`] if the session has ended.
     pub async fn issue_service_ticket(
         &self,
         session: &Session,

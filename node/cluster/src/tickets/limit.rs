@@ -1,13 +1,12 @@
-//! Limits the number of sessions for each person.
+//! Limits the number of sessions per user.
 //!
-//! Every node knows every session, so each one decides for itself. It counts after a sign-in, when every peer has
-//! acknowledged the new session, and again before each service ticket. If one person signs in on two nodes at once, at
-//! least one of the two counts includes both sessions.
+//! Every node has every session, so each enforces the limit on its own. It checks after a login,
+//! once all peers have acknowledged the new session, and again before each service ticket. If a
+//! user logs in at two nodes at once, at least one check sees both sessions.
 //!
-//! The excess is the same on all nodes, because they sort the sessions in the same way: by start, then by key. It does
-//! no harm if two nodes end the same session.
-//!
-//! During a partition, each side sees only its own sessions. The first count after it ends the excess.
+//! All nodes evict the same sessions, because they sort by start time and then by key. Evicting a
+//! session twice is harmless. During a partition each side sees only its own sessions, and the
+//! first check afterward evicts the excess.
 
 use std::ops::ControlFlow;
 
@@ -21,20 +20,20 @@ use super::session::services_to_notify;
 use super::{Session, SessionLimit, TicketError, Tickets, VisitedServices};
 use castor_config::types::SessionLimitPolicy;
 
-/// Most sessions that one count ends; the next count continues.
+/// The limit for one check. The next check evicts the rest.
 const MAX_EVICTIONS: usize = 32;
 
-/// Age in milliseconds below which a count before a service ticket ignores a session. The sign-in that started it does
-/// its own count, and may be about to end the session that the new one replaces. This is longer than the
-/// acknowledgements of all peers take, plus the difference between two clocks.
+/// The check before a service ticket ignores younger sessions. Their login runs its own check, and
+/// may be about to end a replaced session. The period exceeds the acknowledgment timeout plus the
+/// clock skew.
 const GRACE_PERIOD_MS: u64 = 5_000;
 
-/// Counts what happened to people at their limit. Clones share their counters.
+/// Counts evicted sessions and refused logins. Clones share their counters.
 #[derive(Clone, Debug)]
 pub struct SessionLimitMetrics(Option<IntCounterVec>);
 
 impl Default for SessionLimitMetrics {
-    /// Counts nothing.
+    /// Creates a no-op instance.
     fn default() -> Self {
         Self(None)
     }
@@ -44,7 +43,7 @@ impl SessionLimitMetrics {
     /// Registers the metric.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if it is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = IntCounterVec::new(
             Opts::new(
@@ -67,10 +66,10 @@ impl SessionLimitMetrics {
     }
 }
 
-/// The occasion of a count.
+/// The event that triggers a check of the session limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionLimitTrigger {
-    /// A sign-in has started a session, and is about to end the previous one of the same browser.
+    /// A login has started a session, and is about to end the browser's previous one.
     AfterLogin {
         /// The session that is about to end.
         replaces: Option<TicketKey>,
@@ -80,8 +79,8 @@ pub enum SessionLimitTrigger {
 }
 
 impl Tickets {
-    /// Whether a person may start another session, which replaces `replaces`. Always true with
-    /// [`SessionLimitPolicy::EndOldest`]. Counts a refusal.
+    /// Returns whether a user may start another session, not counting the one that it `replaces`.
+    /// Always true with [`SessionLimitPolicy::EndOldest`]. A refusal is recorded in the metrics.
     pub fn may_start_session(&self, principal: &str, replaces: Option<TicketKey>) -> bool {
         let Some(limit) = self.policy().per_user else {
             return true;
@@ -107,12 +106,12 @@ impl Tickets {
         flow.is_continue()
     }
 
-    /// Counts a refused sign-in.
+    /// Records a refused login in the metrics.
     pub fn record_refusal(&self) {
         self.limit_metrics.increment("refused");
     }
 
-    /// The sessions of a person that exceed the limit and have to end. At most 32; the next count finds the rest.
+    /// Returns up to 32 of a user's sessions that exceed the limit.
     pub fn excess_sessions(&self, principal: &str, trigger: SessionLimitTrigger) -> Vec<Session> {
         let Some(limit) = self.policy().per_user else {
             return Vec::new();
@@ -151,11 +150,11 @@ impl Tickets {
         excess
     }
 
-    /// Ends one of the sessions from [`Tickets::excess_sessions`]. Returns its applications, and the number of peers that have
-    /// not acknowledged the end yet. `None` if it has already ended.
+    /// Ends a session returned by [`Tickets::excess_sessions`]. Returns its visited services and
+    /// the number of peers that have not acknowledged, or `None` if it had already ended.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the next count tries again.
+    /// [`TicketError::Unavailable`]. The next check tries again.
     pub async fn evict_session(
         &self,
         session: &Session,
@@ -170,7 +169,7 @@ impl Tickets {
         Ok(Some((services_to_notify(destroyed), missing)))
     }
 
-    /// Visits the sessions that a person has in browsers, as far as this node knows.
+    /// Visits the user's live browser sessions on this node.
     fn visit_sessions(
         &self,
         principal: &str,

@@ -1,4 +1,4 @@
-//! Keeps track of which applications have been told that a session has ended (rules 15 and 15b).
+//! Tracks which services have been notified that a session has ended (rules 15 and 15b).
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
@@ -8,41 +8,42 @@ use castor_user::User;
 
 use super::{Session, TicketError, Tickets};
 
-/// What stands before the key of a replaced session, in place of the id of a ticket.
+/// Marks a visit whose ticket field holds the key of a replaced session instead of a ticket id.
 const ORIGIN_PREFIX: &str = "session:";
 /// Length of the id of a logout request in bytes, before hexadecimal encoding.
 const REQUEST_ID_BYTES: usize = 12;
 
-/// Applications visited in a session, each with its newest service ticket.
+/// The services visited in a session, each with its newest service ticket.
 pub type VisitedServices = Vec<(ServiceKey, ServiceUse)>;
 
-/// The session in which the person signed in to an application: `session`, or one that it has replaced.
+/// Returns the session in which the user logged in to a service: `session`, or one that it
+/// replaced.
 ///
-/// Applications that do not speak CAS know the person by names that follow from its key.
+/// The identifiers that SAML and OIDC services hold are derived from that session's key.
 pub fn original_session(visit: &ServiceUse, session: &TicketKey) -> TicketKey {
     let digits = visit.ticket.strip_prefix(ORIGIN_PREFIX);
     let key = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
     key.map_or(*session, |key| TicketKey(key.to_be_bytes()))
 }
 
-/// Notes in which session the person signed in to an application, before another session takes the application over.
+/// Records the original session in a visit, before the visit is transferred to a new session.
 pub fn record_original_session(visit: &mut ServiceUse, session: &TicketKey) {
     let TicketKey(key) = original_session(visit, session);
     visit.ticket = format!("{ORIGIN_PREFIX}{:032x}", u128::from_be_bytes(key));
 }
 
-/// An ended session whose applications this node has to tell.
+/// An ended session whose services this node must notify.
 #[derive(Debug, Clone)]
 pub struct PendingLogout {
     /// The key of the session in the replicas.
     pub key: TicketKey,
     /// Its masked id; empty if this node knows only that the session has ended.
     pub masked_id: String,
-    /// The person, if known.
+    /// The user, if known.
     pub principal: Option<User>,
-    /// Applications that have not been told.
+    /// The services that have not been notified.
     pub visited: VisitedServices,
-    /// Whether the session expired. Otherwise the node that took the logout has failed.
+    /// Whether the session expired. Otherwise its logout owner has failed.
     pub expired: bool,
 }
 
@@ -64,7 +65,8 @@ impl PendingLogout {
 }
 
 impl Tickets {
-    /// The next session whose applications this node has to tell; `None` when replication has ended.
+    /// Waits for the next session whose services this node must notify. Returns `None` once
+    /// replication has stopped.
     pub async fn next_pending_logout(&self) -> Option<PendingLogout> {
         self.handle
             .next_logout_delivery()
@@ -72,11 +74,11 @@ impl Tickets {
             .map(PendingLogout::from_entry)
     }
 
-    /// Records that applications have been told, so that no other node tells them again. The stamp says which visit of
-    /// the application is meant.
+    /// Records that services have been notified, so that no other node repeats it. Each timestamp
+    /// identifies a visit.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: if this node fails soon, another one may tell them again.
+    /// [`TicketError::Unavailable`]. If this node then fails, another may notify them again.
     pub async fn mark_notified(
         &self,
         session: TicketKey,
@@ -85,7 +87,7 @@ impl Tickets {
         Ok(self.handle.record_logouts_sent(session, services).await?)
     }
 
-    /// The applications of a session that have not been told, as far as this node knows.
+    /// Returns the services of a session that this node does not know to be notified.
     pub fn unnotified_services(&self, session: &TicketKey) -> VisitedServices {
         let entry = self.handle.store().entry(session);
         entry
@@ -93,10 +95,11 @@ impl Tickets {
             .unwrap_or_default()
     }
 
-    /// Moves the applications of a session to the one that replaces it. They are told when that one ends.
+    /// Moves visited services to the session that replaces `old`. They are notified when `new`
+    /// ends.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: they will not be told.
+    /// [`TicketError::Unavailable`]. They will then not be notified.
     pub async fn transfer_visits(
         &self,
         old: &Session,
@@ -112,12 +115,12 @@ impl Tickets {
         self.mark_notified(old.key(), transferred).await
     }
 
-    /// The id of the logout request for one ticket of a session. It is the same on every node and for every attempt, so
-    /// that an application can recognise a repeated request.
+    /// Returns the id of the logout request for a ticket. It is the same on every node and for
+    /// every attempt, so that a service can detect duplicates.
     pub fn logout_request_id(&self, session: &TicketKey, ticket: &str) -> String {
         let ring = self.keyring();
-        // The key under which the ticket's id was made, so that the request id stays the same if the cluster changes
-        // its keys.
+        // Use the key that the ticket was issued under, so that a key rotation does not change the
+        // id.
         let issuing_key = TicketId::parse(ticket).ok().and_then(|id| {
             ring.iter()
                 .find(|key| id.is_genuine(key.subkey(KeyPurpose::TicketCheck)))

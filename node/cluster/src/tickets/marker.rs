@@ -17,7 +17,8 @@ pub const MARKER_LIFETIME_MS: u64 = 2 * 3_600_000;
 pub struct Marker(TicketKey);
 
 impl Marker {
-    /// The marker of one kind for a subject. It does not depend on the cluster's keys, which may be rotated.
+    /// Derives the marker for a kind and a subject. It does not depend on the cluster's keys, which
+    /// may be rotated.
     pub fn new(kind: &'static str, subject: &[u8]) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 marker v1");
         hasher.update(kind.as_bytes()).update(&[0]).update(subject);
@@ -28,16 +29,17 @@ impl Marker {
 }
 
 impl Replica {
-    /// The ticket time of a marker, as far as this node knows.
+    /// Returns this node's value of a marker, in ticket time.
     pub fn read_marker(&self, marker: Marker) -> Option<WallMs> {
         let entry = self.handle.store().entry(&marker.0)?;
         Some(entry.hard_expiry.saturating_sub(MARKER_LIFETIME_MS))
     }
 
-    /// Advances a marker to the present, and by at least a millisecond. Returns when every peer knows, or after one second.
+    /// Advances a marker to the current time, and by at least a millisecond. Returns when every
+    /// peer has acknowledged, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the marker is unchanged.
+    /// [`TicketError::Unavailable`] if the marker is unchanged.
     pub async fn advance_marker(&self, marker: Marker) -> Result<(), TicketError> {
         let next = self.read_marker(marker).map_or(0, |time| time + 1);
         let expiry = self.now().max(next) + MARKER_LIFETIME_MS;

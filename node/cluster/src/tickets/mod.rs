@@ -1,25 +1,16 @@
-//! The interface to replication, in the terms of CAS.
+//! The ticket registry: sessions and tickets on top of replication.
 //!
-//! | call | waits for |
+//! | Operation | Waits for |
 //! |---|---|
-//! | [`Tickets::find_session`] | nothing if this node knows the session; otherwise its peers, 300 ms to 1 s |
-//! | [`Tickets::start_session`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::start_session_with_ticket`] | both [`Tickets::start_session`] and [`Tickets::issue_service_ticket`], at the same time |
-//! | [`Tickets::issue_service_ticket`] | a majority of the ticket's view |
-//! | [`Tickets::consume`] | a majority of the ticket's view, 2 s |
-//! | [`Tickets::describe_rejected`] | nothing |
-//! | [`Tickets::issue_pgt`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::find_pgt`] | the same as [`Tickets::find_session`] |
-//! | [`Tickets::issue_proxy_ticket`] | a majority of the ticket's view |
-//! | [`Tickets::end_session`], [`Tickets::evict_session`], [`Replica::advance_marker`] | every peer's acknowledgement, 1 s |
-//! | [`Replica::store_state`], [`Replica::take_state`] | a majority of the ticket's view, 2 s |
-//! | [`Replica::use_code_once`], [`Replica::use_value_once`] | a majority of the voters, 2 s |
-//! | [`Tickets::start_grant`], [`Tickets::start_offline_session`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
-//! | [`Replica::store_device_request`], [`Replica::decide_device_request`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
-//! | [`Replica::find_device_request`], [`Replica::find_device_decision`] | the same as [`Tickets::find_session`] |
-//! | [`Tickets::find_session_by_key`], [`Tickets::find_grant`] | the same as [`Tickets::find_session`] |
-//! | [`Tickets::refresh`] | nothing; when a token is shown too late, every peer's acknowledgement |
-//! | [`Tickets::excess_sessions`], [`Tickets::may_start_session`] | nothing |
+//! | Look up a session, PGT, grant or device request | nothing if this node has it, otherwise its peers (300 ms to 1 s) |
+//! | Start or end a session, PGT or grant; advance a marker | every peer's acknowledgment (1 s) |
+//! | Issue a service or proxy ticket | a majority of the ticket's view |
+//! | Start a session with its first service ticket | both of the above, concurrently |
+//! | Consume a ticket; store or take transient state | a majority of the ticket's view (2 s) |
+//! | Use a one-time code or value | a majority of the voters (2 s) |
+//! | Store or decide a device request | a majority of the view (2 s), then every peer (1 s) |
+//! | Rotate a refresh token | nothing, or every peer if reuse is detected |
+//! | Check the session limit; describe a rejected ticket | nothing |
 
 mod consume;
 mod device;
@@ -58,14 +49,15 @@ pub use policy::{SessionLimit, TicketPolicy};
 pub use proxy::{IssuedPgt, ProxySession};
 pub use session::{EndedSession, PreviousSession, Session, SessionLookup, SessionStart};
 
-/// Sessions, and the tickets within them. Only the gate has this; cheap to clone.
+/// Access to sessions and their tickets. Only the gate holds this. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Tickets {
     replica: Replica,
     limit_metrics: SessionLimitMetrics,
 }
 
-/// The part of [`Tickets`] that can neither read nor open a session: time, keys, transient state, one-time values.
+/// The part of [`Tickets`] that cannot read or start sessions: time, keys, transient state and
+/// one-time values.
 #[derive(Clone, Debug)]
 pub struct Replica {
     handle: ReplicationHandle,
@@ -80,17 +72,18 @@ impl Deref for Tickets {
     }
 }
 
-/// What happens to a request if this node says that it cannot answer.
+/// Whether a request that this node cannot decide will be retried elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryMode {
-    /// The reverse proxy asks the other nodes.
+    /// The reverse proxy retries it at another node.
     ByProxy,
-    /// The client may get that answer. A member can be dead for hours, so this node must answer without it.
+    /// The error may reach the client. A member can be down for hours, so this node must decide
+    /// without it.
     Unknown,
 }
 
 impl RetryMode {
-    /// Leaves a ticket that this node cannot place to another node, if there is a retry.
+    /// If the proxy will retry, treats a ticket that a missing member may hold as unreachable.
     fn resolve(self, lookup: TicketLookup) -> TicketLookup {
         match (lookup, self) {
             (TicketLookup::Inconclusive, Self::ByProxy) => TicketLookup::Unreachable,
@@ -108,7 +101,7 @@ pub enum TicketError {
     /// A limit is reached; try later.
     #[error("a limit is reached")]
     Full,
-    /// The person has as many sessions as allowed.
+    /// The user has reached the session limit.
     #[error("the user has reached the session limit")]
     SessionLimit,
     /// This node is not ready; another one can serve the request.
@@ -138,7 +131,8 @@ impl From<ReplicationError> for TicketError {
 }
 
 impl Tickets {
-    /// Creates the interface to the replica behind `handle`. New tickets follow `config`, also after a change.
+    /// Creates the interface to the replica behind `handle`. New tickets always use the current
+    /// `config`.
     pub fn new(handle: ReplicationHandle, config: LiveConfig) -> Self {
         let limit_metrics = SessionLimitMetrics::default();
         Self {
@@ -147,7 +141,7 @@ impl Tickets {
         }
     }
 
-    /// Counts refusals at the limit of sessions in `limit`.
+    /// Sets the metrics for the per-user session limit.
     #[must_use]
     pub fn with_metrics(mut self, metrics: SessionLimitMetrics) -> Self {
         self.limit_metrics = metrics;
@@ -156,42 +150,42 @@ impl Tickets {
 }
 
 impl Replica {
-    /// The present lifetimes of new tickets.
+    /// Returns the current lifetimes and limits for new tickets.
     pub fn policy(&self) -> TicketPolicy {
         TicketPolicy::from(&self.config.load().tickets)
     }
 
-    /// Whether the node can serve requests.
+    /// Returns whether the node can serve requests.
     pub fn readiness(&self) -> Readiness {
         self.handle.readiness()
     }
 
-    /// Whether this node reaches every member and every seed.
+    /// Returns whether this node reaches every member and every seed.
     pub fn is_fully_connected(&self) -> bool {
         self.handle.reachability().connectivity == Connectivity::Complete
     }
 
-    /// Waits at most `limit` until the node can serve requests. Returns whether it can.
+    /// Waits until the node can serve requests. Returns false on timeout.
     pub async fn wait_until_ready(&self, timeout: Duration) -> bool {
         self.handle.ready_within(timeout).await
     }
 
-    /// The present ticket time. The clock of a single host does not affect it.
+    /// Returns the current ticket time, which no single host's clock can change.
     pub fn now(&self) -> WallMs {
         self.handle.now()
     }
 
-    /// Converts a ticket time to the date and time for people and applications.
+    /// Converts a ticket time to wall-clock time.
     pub fn date(&self, time: WallMs) -> WallMs {
         self.handle.to_wall_time(time)
     }
 
-    /// The present date and time.
+    /// Returns the current wall-clock time.
     pub fn date_now(&self) -> WallMs {
         self.handle.wall_now()
     }
 
-    /// The key ring of the cluster.
+    /// Returns the cluster's key ring.
     pub fn keyring(&self) -> Arc<KeyRing> {
         self.handle.keyring()
     }

@@ -1,6 +1,7 @@
-//! Uses a one-time code, or another value that nobody has issued, once in the whole cluster (rule 23).
+//! Replay protection: accepts a one-time code or another externally generated value only once in
+//! the cluster (rule 23).
 //!
-//! Does not: compute codes, or judge which steps are present ones. The caller does both before.
+//! The caller must first verify the code and its time step.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use castor_util::clock::timer_now;
 
 use super::Replica;
 
-/// The longest life of a value that is used once, in milliseconds.
+/// The maximum validity period of a single-use value.
 pub const MAX_VALUE_LIFETIME_MS: u64 = Value::MAX_LIFETIME_MS;
 
 /// How long a claim is retried while the voters change.
@@ -20,23 +21,23 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The result of using a one-time code or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SingleUseOutcome {
-    /// This attempt has used the code. It gets the same answer when it is sent again within some seconds.
+    /// This attempt used the code. A retry within a few seconds gets the same result.
     Accepted,
-    /// Another attempt has used this code or a later one of the same credential, or it is too old. For people this is a
-    /// wrong code.
+    /// Another attempt used this code or a later one of the same credential, or the code is too
+    /// old. Report it as a wrong code.
     Rejected,
-    /// Nobody can decide now, so the code may be unused. The person should try again with the next one.
+    /// There is no quorum, so the code may be unused. The user should try again with the next one.
     Undecided,
 }
 
 impl Replica {
-    /// Whether the cluster has voters, or is to have some.
+    /// Returns whether voters are active or configured.
     pub fn has_voters(&self) -> bool {
         self.handle.reachability().quorum != MfaQuorum::NoVoters
             || !self.config.load().target_voters().is_empty()
     }
 
-    /// The voters if they have a quorum, otherwise the live nodes (rule 42).
+    /// Returns the voters if they have a quorum, and otherwise the live nodes (rule 42).
     pub fn available_deciders(&self) -> AcceptorSet {
         let reachability = self.handle.reachability();
         match reachability.quorum {
@@ -45,17 +46,17 @@ impl Replica {
         }
     }
 
-    /// `factors.accept_without_quorum`.
+    /// Returns `factors.accept_without_quorum`.
     pub fn accepts_without_quorum(&self) -> bool {
         self.config.load().factors.accept_without_quorum
     }
 
-    /// Uses the code of a credential for a step, after it was found to be right. `what` identifies the credential in the
-    /// cluster. `step` counts 30 seconds from the Unix epoch: the present one by [`Replica::date_now`], the one before or the
-    /// one after. `attempt` identifies the sign-in, also when its request is sent again.
+    /// Marks a verified code as used. `credential` must be unique in the cluster. `step` is the
+    /// number of 30-second periods since the Unix epoch, and within one of [`Replica::date_now`].
+    /// `attempt` identifies the login, and stays the same across retries.
     ///
     /// # Security
-    /// Whoever comes with the same `attempt` wins, too, so it must be hard to guess.
+    /// Any request with the same `attempt` also succeeds, so it must be hard to guess.
     pub async fn use_code_once(
         &self,
         credential: &[u8],
@@ -68,13 +69,13 @@ impl Replica {
             .await
     }
 
-    /// Uses a value that can be used until a given time, such as the id of a message that somebody has signed. `what` identifies
-    /// it in the cluster. `since` and `until` are dates, at most an hour apart, and the same whenever the value is shown: nobody
-    /// can have used it before, and the caller accepts it no longer. `attempt` names the attempt and the browser, also when its
-    /// request is sent again.
+    /// Marks a time-limited value as used, such as the id of a signed message. `value` must be
+    /// unique in the cluster. `since` and `until` bound its validity in wall-clock time. They must
+    /// be at most an hour apart, and the same every time the value is presented. `attempt`
+    /// identifies the attempt and the browser, and stays the same across retries.
     ///
     /// # Security
-    /// As for [`Replica::use_code_once`].
+    /// See [`Replica::use_code_once`].
     pub async fn use_value_once(
         &self,
         value: &[u8],
@@ -111,7 +112,7 @@ impl Replica {
         };
         match outcome {
             ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => SingleUseOutcome::Accepted,
-            // The handover may have reported this very attempt as a use.
+            // The voter handover may have reported this attempt itself as an earlier use.
             ClaimOutcome::Expired if is_retry => SingleUseOutcome::Undecided,
             ClaimOutcome::Lost | ClaimOutcome::Expired => SingleUseOutcome::Rejected,
             ClaimOutcome::NoQuorum | ClaimOutcome::Unknown | ClaimOutcome::Destroyed => {
@@ -121,7 +122,6 @@ impl Replica {
     }
 }
 
-/// The first half of a digest.
 fn digest_128(text: &[u8]) -> [u8; 16] {
     let mut digest = [0; 16];
     blake3::Hasher::new()

@@ -1,29 +1,29 @@
-//! Lifetimes of tickets, in milliseconds.
+//! Ticket lifetimes and session limits.
 
 use castor_config as config;
 use castor_config::types::SessionLimitPolicy;
 
-/// Lifetimes, from `[tickets]`.
+/// The lifetimes and limits from `[tickets]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TicketPolicy {
-    /// An ordinary session.
+    /// The lifetime of an ordinary session.
     pub session: SessionLifetime,
-    /// A remembered session; `None` if people cannot choose it.
+    /// The lifetime of a remember-me session, if these are enabled.
     pub remember_me: Option<SessionLifetime>,
-    /// A service ticket.
+    /// The lifetime of a service ticket.
     pub service_ticket_ms: u64,
-    /// A proxy ticket.
+    /// The lifetime of a proxy ticket.
     pub proxy_ticket_ms: u64,
-    /// Limit on the sessions of one person; `None` for any number.
+    /// The per-user session limit, if any.
     pub per_user: Option<SessionLimit>,
 }
 
-/// Limit on the sessions of one person.
+/// The limit on one user's sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimit {
-    /// Most sessions, at least 1.
+    /// At least 1.
     pub max_sessions: usize,
-    /// What happens at a sign-in above the limit.
+    /// What happens when a login exceeds the limit.
     pub on_excess: SessionLimitPolicy,
 }
 
@@ -59,7 +59,7 @@ impl From<&config::TicketsConfig> for TicketPolicy {
 }
 
 impl TicketPolicy {
-    /// The lifetime of a session, and whether it is a remembered one.
+    /// Returns the lifetime of a new session, and whether remember-me applies to it.
     pub fn session_lifetime(&self, remember_me: bool) -> (SessionLifetime, bool) {
         match self.remember_me {
             Some(remembered) if remember_me => (remembered, true),
@@ -67,12 +67,12 @@ impl TicketPolicy {
         }
     }
 
-    /// The lifetime of a service ticket; a service definition may set its own.
+    /// Returns the lifetime of a service ticket, which a service definition may override.
     pub fn service_ticket_lifetime_ms(&self, override_secs: Option<u32>) -> u64 {
         override_secs.map_or(self.service_ticket_ms, |s| u64::from(s) * 1000)
     }
 
-    /// The lifetime of a proxy ticket; a service definition may set its own.
+    /// Returns the lifetime of a proxy ticket, which a service definition may override.
     pub fn proxy_ticket_lifetime_ms(&self, override_secs: Option<u32>) -> u64 {
         override_secs.map_or(self.proxy_ticket_ms, |s| u64::from(s) * 1000)
     }

@@ -1,8 +1,8 @@
-//! Proxy-granting and proxy tickets.
+//! Proxy-granting tickets (PGTs) and proxy tickets.
 //!
-//! A validation creates a proxy-granting ticket. Its id and its PGTIOU are derived from the service ticket and the
-//! claim (rule 12). So if a request is sent twice, two nodes that answer it create the same proxy-granting ticket. It
-//! ends with its session, or with any proxy-granting ticket that it comes from (rule 14).
+//! A validation creates a PGT. Its id and its PGTIOU are derived from the service ticket and the
+//! claim (rule 12), so two nodes that handle a retried request create the same PGT. It ends with
+//! its session, or with any PGT that it descends from (rule 14).
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
@@ -15,7 +15,7 @@ use castor_user::User;
 use super::consume::{ClaimRequest, ClaimedTicket};
 use super::{RetryMode, TicketError, Tickets, VisitedServices};
 
-/// Longer than any session, because a ticket ends with its session at the latest.
+/// Longer than any session. A PGT ends with its session anyway.
 const UNLIMITED_LIFETIME_MS: u64 = 366 * 24 * 3_600_000;
 
 /// A new proxy-granting ticket that has not been delivered yet.
@@ -23,7 +23,7 @@ const UNLIMITED_LIFETIME_MS: u64 = 366 * 24 * 3_600_000;
 pub struct IssuedPgt {
     /// Its id, a credential that only the callback may get.
     pub id: TicketId,
-    /// The PGTIOU, for the answer to the validation.
+    /// The PGTIOU, for the validation response.
     pub iou: TicketId,
 }
 
@@ -37,7 +37,7 @@ pub struct ProxySession {
     proxies: Vec<String>,
     /// The session in which it was issued.
     pub session: TicketKey,
-    /// When that was.
+    /// When it was issued.
     pub created: WallMs,
     key: TicketKey,
     ancestors: Vec<TicketKey>,
@@ -50,8 +50,8 @@ impl std::fmt::Debug for ProxySession {
 }
 
 impl Tickets {
-    /// Creates the proxy-granting ticket of a validation. Returns when every peer has it, or after one second.
-    /// `life_seconds` is the lifetime in the service definition; without it, the ticket lives as long as its session.
+    /// Issues the PGT for a validation. Returns when every peer has it, or after one second.
+    /// Without `lifetime_secs` from the service definition, it lasts as long as its session.
     ///
     /// # Errors
     /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
@@ -87,19 +87,20 @@ impl Tickets {
         Ok(ids)
     }
 
-    /// Destroys a proxy-granting ticket that could not be delivered.
+    /// Destroys a PGT that could not be delivered.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: it lives until its session ends, but no application has its id.
+    /// [`TicketError::Unavailable`]. The PGT then lasts until its session ends, but no service has
+    /// its id.
     pub async fn revoke_pgt(&self, id: &TicketId) -> Result<(), TicketError> {
         self.handle.destroy(id, DestroyReason::Operator).await?;
         Ok(())
     }
 
-    /// Looks up a proxy-granting ticket; `None` if it has ended. The caller checks its session.
+    /// Looks up a PGT. Returns `None` if it has ended. The caller must check its session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: nodes that may know it do not answer.
+    /// [`TicketError::Unavailable`] if nodes that may have it are unreachable.
     pub async fn find_pgt(
         &self,
         id: &TicketId,
@@ -126,19 +127,19 @@ impl Tickets {
         }))
     }
 
-    /// The services visited in a session, as far as this node knows.
+    /// Returns this node's list of the services visited in a session.
     pub fn visited_services(&self, session: TicketKey) -> VisitedServices {
         let entry = self.handle.store().entry(&session);
         entry.map(|entry| entry.services).unwrap_or_default()
     }
 
-    /// Issues a proxy ticket, which counts as a use of `session`. Returns when a majority of the view has the ticket
-    /// and the session has the application.
+    /// Issues a proxy ticket, and marks `session` as used. Returns when a majority of the view has
+    /// the ticket and the visit is recorded.
     ///
-    /// `life_seconds` is the lifetime in the service definition, if it sets one.
+    /// `lifetime_secs` is the lifetime from the service definition, if it sets one.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`] if the session has ended meanwhile.
+    /// [`TicketError::SessionEnded`] if the session has ended.
     pub async fn issue_proxy_ticket(
         &self,
         pgt: &ProxySession,
@@ -160,7 +161,7 @@ impl Tickets {
             payload: Payload::Pt(Pt {
                 service: service.to_owned(),
                 registered_service,
-                // An application asked for it, without credentials of the person.
+                // A service requested the ticket, without the user's credentials.
                 from_new_login: false,
                 proxies,
             }),
@@ -169,8 +170,9 @@ impl Tickets {
         Ok(issued.body.id.clone())
     }
 
-    /// The ids derived from a claim, and the key for them. It is the key under which the ticket's own id was made, so
-    /// the ids stay the same if the cluster changes its keys before the request is sent again.
+    /// Derives the PGT id and the PGTIOU from a claim, and returns them with the key id. It uses
+    /// the key that the validated ticket was issued under, so a key rotation before a retry does
+    /// not change them.
     fn derive_pgt_ids(&self, claim: &ClaimRequest<'_>) -> Option<(IssuedPgt, u32)> {
         let ring = self.keyring();
         let entry = ring

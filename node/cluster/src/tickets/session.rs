@@ -19,7 +19,7 @@ use super::{OfflineAccess, RetryMode, TicketError, Tickets, VisitedServices};
 pub struct Session {
     /// Its ticket id, a credential that only the cookie may contain.
     pub id: TicketId,
-    /// Its content.
+    /// The user and the details of the login.
     pub tgt: SessionData,
     /// When it started.
     pub created: WallMs,
@@ -27,9 +27,9 @@ pub struct Session {
     pub hard_expiry: WallMs,
     /// Its last use, as far as this node knows.
     pub last_used: WallMs,
-    /// After this time without a use it ends; 0 for never.
+    /// The idle timeout, or 0 for none.
     pub idle_ms: u64,
-    /// Set if no browser has it, but an application with `offline_access`.
+    /// Set if the session belongs to a client with `offline_access` instead of a browser.
     pub offline: Option<OfflineAccess>,
 }
 
@@ -44,13 +44,15 @@ impl std::fmt::Debug for Session {
 pub enum SessionLookup<S = Box<Session>> {
     /// The session is valid.
     Live(S),
-    /// Its browser has been idle for too long, but token refreshes keep it. Its cookie stays, for a logout or a new login.
+    /// The browser has been idle too long, but token refreshes keep the session alive. Keep the
+    /// cookie for a logout or a new login.
     Idle(S),
     /// The session is known to have ended. Only then may its cookie be removed.
     Ended,
-    /// No node that answers has it in use, but a missing member may. Keep the cookie.
+    /// No reachable node has a live copy, but a missing member may. Keep the cookie.
     NotFound,
-    /// Nodes that may know it do not answer. Treat this request as one without a session, but keep the cookie.
+    /// Nodes that may have it are not responding. Treat the request as having no session, but keep
+    /// the cookie.
     Undecided,
 }
 
@@ -66,7 +68,7 @@ impl<S> SessionLookup<S> {
         }
     }
 
-    /// Leaves a session that this node cannot place to another node, if there is a retry.
+    /// If the proxy will retry, leaves a session that was not found for another node to decide.
     #[must_use]
     pub fn resolve(self, retry: RetryMode) -> Self {
         match (self, retry) {
@@ -76,30 +78,30 @@ impl<S> SessionLookup<S> {
     }
 }
 
-/// What a new session needs.
+/// The parameters of a new session.
 #[derive(Debug, Clone)]
 pub struct SessionStart {
-    /// The person.
+    /// The authenticated user.
     pub principal: User,
     /// The handler that accepted the credential.
     pub handler: &'static str,
-    /// Whether the person chose a remembered session.
+    /// Whether the user chose a remember-me session.
     pub remember_me: bool,
     /// Address of the browser.
     pub client_address: String,
-    /// Longest lifetime that the application allows, in seconds.
+    /// The service's limit on the session's lifetime.
     pub max_lifetime_secs: Option<u32>,
-    /// Longest idle time that the application allows, in seconds.
+    /// The service's limit on the idle timeout.
     pub max_idle_secs: Option<u32>,
-    /// The session that this one goes on with, because only a second factor was added. Its password is as old as that
-    /// one's, and it ends no later.
+    /// The session that this one continues after a second factor was added. The new session
+    /// inherits its authentication time and expiry.
     pub previous: Option<PreviousSession>,
 }
 
-/// What a session hands on to the next one.
+/// What a session passes on to its successor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PreviousSession {
-    /// When the password was typed.
+    /// When the user presented the first factor.
     pub authenticated_at: WallMs,
     /// When it ends at the latest.
     pub hard_expiry: WallMs,
@@ -112,7 +114,7 @@ pub struct EndedSession {
     pub existed: bool,
     /// Number of peers that have not acknowledged the end yet.
     pub unacknowledged: usize,
-    /// Applications to tell; empty if the session had already been ended.
+    /// The services to notify. Empty if the session had already been ended.
     pub visited: VisitedServices,
 }
 
@@ -132,18 +134,19 @@ impl Session {
         })
     }
 
-    /// The key of the session in the replicas.
+    /// Returns the session's key in the ticket registry.
     pub fn key(&self) -> TicketKey {
         self.id.key()
     }
 
-    /// The session of the browser, of which applications hear.
+    /// Returns the key of the browser session, which is the one that services know. For an offline
+    /// session, that is its origin.
     pub fn browser_session_key(&self) -> TicketKey {
         let offline = self.offline.as_ref();
         offline.map_or_else(|| self.key(), |offline| offline.browser_session)
     }
 
-    /// What a session after a further factor takes over.
+    /// Returns what a successor inherits when a second factor is added.
     pub fn to_previous(&self) -> PreviousSession {
         PreviousSession {
             authenticated_at: self.tgt.authenticated_at,
@@ -151,12 +154,12 @@ impl Session {
         }
     }
 
-    /// Whether its idle timeout has passed since a use.
+    /// Returns whether the idle timeout has passed since `last_use`.
     pub fn is_idle_since(&self, last_use: WallMs, now: WallMs) -> bool {
         self.idle_ms > 0 && now.saturating_sub(last_use) > self.idle_ms
     }
 
-    /// Whether at least half of its lifetime is left.
+    /// Returns whether at least half of the lifetime is left.
     pub fn has_half_lifetime_left(&self, now: WallMs) -> bool {
         let age = now.saturating_sub(self.created);
         let remaining = self.hard_expiry.saturating_sub(now);
@@ -195,12 +198,13 @@ impl Tickets {
 
     pub(super) fn is_browser_idle(&self, session: &Session) -> bool {
         let now = self.now();
-        // Its start first: that saves most requests the list of visits.
+        // Check the start time first, which spares most requests a scan of the visits.
         session.is_idle_since(session.created, now)
             && session.is_idle_since(self.last_ticket_time(session), now)
     }
 
-    /// When a session last got a ticket. A token refresh moves [`Session::last_used`], but not this.
+    /// Returns when a ticket was last issued in a session. Unlike [`Session::last_used`], this
+    /// ignores token refreshes.
     pub fn last_ticket_time(&self, session: &Session) -> WallMs {
         self.handle
             .store()
@@ -208,7 +212,7 @@ impl Tickets {
             .max(session.created)
     }
 
-    /// The user of a session as it was stored, with factors that have expired since.
+    /// Returns a session's user as stored, including factors that have since expired.
     pub fn stored_principal(&self, key: TicketKey) -> Option<User> {
         match self.handle.store().find(&key)?.body.payload {
             Payload::Tgt(tgt) => Some(User::decode(tgt.principal)),
@@ -216,7 +220,7 @@ impl Tickets {
         }
     }
 
-    /// The user name of a session, also of one that has ended a short while ago.
+    /// Returns the user name of a session, even if it ended recently.
     pub fn session_owner(&self, key: TicketKey) -> Option<String> {
         match self.handle.store().find(&key)?.body.payload {
             Payload::Tgt(tgt) => Some(tgt.principal.id),
@@ -224,7 +228,7 @@ impl Tickets {
         }
     }
 
-    /// A session that a newer one has replaced, as long as it would have lasted.
+    /// Returns a session that was replaced by a newer one, until it would have expired.
     pub fn replaced_session(&self, key: TicketKey) -> Option<Session> {
         let ticket = self.handle.store().find(&key)?;
         let is_replaced = ticket.destroyed == Some(DestroyReason::Replaced)
@@ -233,8 +237,8 @@ impl Tickets {
             .filter(|_| is_replaced && ticket.is_understood)
     }
 
-    /// The sessions under a user name that this node has, newest first. There are none if the user has more than a
-    /// thousand, so that a request does not become slow.
+    /// Returns a user's sessions on this node, newest first. Returns none if there may be more than
+    /// a thousand, to keep requests fast.
     pub fn user_sessions_bounded(&self, user: &UserName) -> impl Iterator<Item = Session> {
         let store = self.handle.store();
         let keys = (!store.may_have_more_sessions(user.as_str(), 1_000))
@@ -278,7 +282,8 @@ impl Tickets {
         }
     }
 
-    /// The sessions of browsers that another provider knows by one of these names, as far as this node has them.
+    /// Returns the browser sessions on this node that an external IdP knows by one of these
+    /// aliases.
     pub fn sessions_with_aliases(&self, aliases: &[String]) -> Vec<TicketId> {
         let store = self.handle.store();
         let keys = aliases
@@ -298,11 +303,11 @@ impl Tickets {
         created_session(created)
     }
 
-    /// Starts a session for an application, and issues its first service ticket at the same time. The ticket can fail
-    /// while the session succeeds.
+    /// Starts a session and issues its first service ticket concurrently. The ticket can fail while
+    /// the session succeeds.
     ///
     /// # Errors
-    /// The same as for [`Tickets::start_session`].
+    /// See [`Tickets::start_session`].
     pub async fn start_session_with_ticket(
         &self,
         start: SessionStart,
@@ -346,11 +351,11 @@ impl Tickets {
         }
     }
 
-    /// Ends a session because its owner signed out. Returns when every peer knows, or after one second. If no reachable
-    /// node knows the session, its end is recorded all the same, because another node may know it.
+    /// Ends a session at logout. Returns when every peer has acknowledged, or after one second. A
+    /// tombstone is written even if no reachable node has the session, because another node may.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the session has not ended.
+    /// [`TicketError::Unavailable`] if the session has not ended.
     pub async fn end_session(&self, id: &TicketId) -> Result<EndedSession, TicketError> {
         let lookup = self.handle.look_up(id).await;
         if matches!(lookup, TicketLookup::Destroyed | TicketLookup::Expired) {
@@ -368,11 +373,11 @@ impl Tickets {
         })
     }
 
-    /// Ends a session that a newer one replaces in the browser. Returns its applications, and the number of peers that
-    /// have not acknowledged the end yet.
+    /// Ends a session that a new one replaces in the browser. Returns its visited services, and the
+    /// number of peers that have not acknowledged.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the session lives until it expires.
+    /// [`TicketError::Unavailable`]. The session then lasts until it expires.
     pub async fn replace_session(
         &self,
         id: &TicketId,
@@ -389,8 +394,8 @@ pub(super) fn created_session(created: Created) -> Result<Session, TicketError> 
     Session::from_body(body, started).ok_or(TicketError::Unavailable)
 }
 
-/// The applications to tell. They are empty if the session had already been ended, because the node that ended it tells
-/// them.
+/// Returns no services if the session had already been ended, because the node that ended it
+/// notifies them.
 pub(super) fn services_to_notify(destroyed: Destroyed) -> VisitedServices {
     if destroyed.already {
         VisitedServices::new()

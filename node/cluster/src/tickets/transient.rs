@@ -1,4 +1,5 @@
-//! Keeps the state of a short flow, such as a form that waits until its sender has signed in again. Any node can take it, once.
+//! Stores the state of a short flow, such as a form that waits for the user to log in again. Any
+//! node can consume it, but only once.
 
 use std::time::Duration;
 
@@ -8,11 +9,11 @@ use castor_replication::engine::{ClaimOutcome, NewSingleUseTicket};
 
 use super::{ClaimRequest, Replica, TicketError};
 
-/// The part of the notes in which nodes tell what they read.
+/// The gossip prefix under which nodes announce the formats that they can read.
 const FORMATS_PREFIX: &str = "reads";
 
 impl Replica {
-    /// Tells the other nodes that this one reads these kinds of values, which older releases do not know.
+    /// Announces that this node can read these formats, which older releases cannot.
     pub fn announce_formats(&self, formats: &[&str]) {
         let formats = formats.iter();
         let notes: GossipNotes = formats
@@ -23,7 +24,7 @@ impl Replica {
         }
     }
 
-    /// Whether every node that is alive reads this kind of value.
+    /// Returns whether every live node can read a format.
     pub fn all_support_format(&self, format: &str) -> bool {
         let peer_notes = self.handle.board().peer_notes();
         peer_notes
@@ -32,7 +33,7 @@ impl Replica {
             .all(|notes| supports_format(notes, format))
     }
 
-    /// Keeps a state for a while. Returns when a majority of the ticket's view has it.
+    /// Stores state in a transient ticket. Returns when a majority of the ticket's view has it.
     ///
     /// # Errors
     /// [`TicketError::TooLarge`], [`TicketError::Full`] or [`TicketError::Unavailable`].
@@ -49,11 +50,11 @@ impl Replica {
         Ok(self.handle.issue(new).await?.body.id.clone())
     }
 
-    /// Consumes a stored state. Returns `None` if it was consumed before or has expired. Requests with the same `claimant`
-    /// get the same answer for a few seconds, so a request can be repeated.
+    /// Consumes stored state. Returns `None` if it was already consumed or has expired. The same
+    /// `claimant` gets the same result for a few seconds, so a request can be retried.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: a majority of the ticket's view is unreachable. That lasts if those nodes are down.
+    /// [`TicketError::Unavailable`] for as long as a majority of the ticket's view is unreachable.
     pub async fn take_state(
         &self,
         id: &TicketId,
@@ -85,7 +86,6 @@ impl Replica {
     }
 }
 
-/// Whether the node that wrote these notes reads this kind of value.
 fn supports_format(notes: &GossipNotes, format: &str) -> bool {
     notes_in_namespace(notes, FORMATS_PREFIX).any(|(name, _)| name == format)
 }

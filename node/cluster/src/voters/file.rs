@@ -11,7 +11,7 @@ use castor_util::files;
 const HEADER_PREFIX: &str = "castor-voters-v1 ";
 const MAX_FILE_BYTES: u64 = 8 << 10;
 
-/// The file exists, and this release cannot read it.
+/// The voter file exists, but this release cannot read it.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be read: {reason}. Restore access to it, or make it empty so that this node copies the voter list from its peers", path.display())]
 pub struct VoterFileError {
@@ -25,15 +25,16 @@ pub struct VoterFile {
     path: PathBuf,
     header: String,
     pub(super) record: VoterRecord,
-    /// Whether the disk has `record`.
+    /// Whether `record` has been written to disk.
     pub(super) is_stored: bool,
 }
 
 impl VoterFile {
-    /// Reads the record, or creates it. Call this before the documents are opened: documents without a record show an upgrade.
+    /// Reads or creates the record. Call this before opening the documents, because documents
+    /// without a record indicate an upgrade.
     ///
     /// # Errors
-    /// [`VoterFileError`]
+    /// See [`VoterFileError`].
     pub fn open(folder: &Path, node: &NodeName) -> Result<Self, VoterFileError> {
         let path = folder.join("voters");
         let unreadable = |reason: String| VoterFileError {
@@ -53,7 +54,7 @@ impl VoterFile {
                         codec::decode(encoded).map_err(|error| unreadable(error.to_string()))?;
                     file.is_stored = true;
                 }
-                // A cloned or renamed host: the promises are those of another name.
+                // The host was cloned or renamed, so the Paxos state belongs to another node.
                 None if bytes.is_empty() || bytes.starts_with(HEADER_PREFIX.as_bytes()) => {}
                 None => {
                     return Err(unreadable(
@@ -75,7 +76,7 @@ impl VoterFile {
         Ok(file)
     }
 
-    /// The stored voters.
+    /// Returns the stored voters.
     pub fn names(&self) -> Option<VoterSet> {
         self.record.list.as_ref().map(|list| list.names.clone())
     }

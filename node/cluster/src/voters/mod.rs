@@ -1,4 +1,5 @@
-//! Runs the engine's voter reconfiguration (rules 43 to 46): stores the record, carries the requests and copies the MFA records.
+//! Drives the engine's voter reconfiguration (rules 43 to 46). It persists the voter record, sends
+//! the requests and copies the MFA records.
 
 mod file;
 
@@ -28,7 +29,7 @@ pub use file::{VoterFile, VoterFileError};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// While a node that should vote cannot.
+/// The polling interval while this node should vote but cannot.
 const URGENT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Why `castor voters recover` changed nothing.
@@ -44,7 +45,7 @@ pub enum VoterRecoveryError {
     NotReady,
 }
 
-/// The voter list of a running node; cheap to clone.
+/// Maintains the voter list of a running node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct VoterManager {
     handle: ReplicationHandle,
@@ -53,12 +54,12 @@ pub struct VoterManager {
     documents: Documents,
     /// Held from an input to the engine until its result is stored.
     file: Arc<Mutex<VoterFile>>,
-    /// Held for a sequence of rounds. It has the nodes that refused the last request.
+    /// Held for a sequence of rounds. Contains the nodes that refused the last request.
     proposer: Arc<Mutex<BTreeSet<NodeName>>>,
 }
 
 impl VoterManager {
-    /// Answers the peers from now on.
+    /// Creates the manager, and registers its query handler.
     pub fn new(file: VoterFile, config: LiveConfig, documents: Documents) -> Self {
         let (handle, queries) = documents.transport();
         let voters = Self {
@@ -79,7 +80,7 @@ impl VoterManager {
         voters
     }
 
-    /// Moves the list to the target, until it is aborted.
+    /// Moves the voter list toward the configured target. Runs until it is aborted.
     pub async fn run(self) {
         loop {
             // This also gives the record to an engine that has restarted.
@@ -149,7 +150,7 @@ impl VoterManager {
             None => local.target.is_empty(),
         };
         let state = format!("{id} {is_settled}");
-        // Cannot fail: it is short.
+        // Cannot fail, because the value is short.
         let _ = self.handle.board().publish(
             VOTERS_TOPIC,
             &GossipNotes::from([("state".to_owned(), state.clone())]),
@@ -172,14 +173,14 @@ impl VoterManager {
         let mut refused_before = self.proposer.lock().await;
         while let Some((VoterAction::Send(nodes, request), _)) = self.step(event).await {
             let (replies, refused) = self.send(nodes, *request).await;
-            // A link that breaks looks like a refusal, but not twice.
+            // A broken link also looks like a refusal, so require two in a row.
             let legacy = &refused & &refused_before;
             *refused_before = refused;
             event = VoterEvent::Replies { replies, legacy };
         }
     }
 
-    /// Returns the replies, and the nodes that seem not to know the request.
+    /// Returns the replies, and the nodes that appear not to support the request.
     async fn send(
         &self,
         mut nodes: Vec<NodeName>,
@@ -233,7 +234,7 @@ impl VoterManager {
             if self.documents.is_read_only() {
                 return None;
             }
-            // A trial write, so that no voter stops for a successor with a full disk.
+            // Force a test write, so that no voter steps down for a successor with a full disk.
             self.file.lock().await.is_stored = false;
         }
         match self.step(VoterEvent::Request(request)).await? {
@@ -245,7 +246,7 @@ impl VoterManager {
     /// Returns the engine's action, and whether its record is on the disk.
     async fn step(&self, event: VoterEvent) -> Option<(VoterAction, bool)> {
         let this = self.clone();
-        // In its own task, because a cancelled caller must not lose the new record.
+        // Use a separate task, so that canceling the caller cannot lose the new record.
         let step = async move {
             let mut file = this.file.lock().await;
             let input = VoterInput {

@@ -1,4 +1,4 @@
-//! Secrets on nodes that change, lose and meet keys and documents in any order.
+//! Tests sealed documents under arbitrary interleavings of key changes, restarts and syncs.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn ring_key(id: u32) -> ClusterKey {
     ClusterKey::new(KeyId(id), Zeroizing::new([id as u8; 32]), u64::from(id))
 }
 
-/// A node with its disk. The newest key of its ring seals.
+/// A model of a node and its disk. The newest key in its ring is the current one.
 struct ModelNode {
     name: NodeName,
     versions: VersionSet,
@@ -78,7 +78,7 @@ impl ModelNode {
         self.store_data_keys(&keys);
     }
 
-    /// What the keeper of the keys does with a change of the ring.
+    /// Applies a ring change as the key manager does.
     fn apply_ring(&mut self, keys: BTreeSet<u32>, removed: BTreeSet<u32>) {
         let previous = std::mem::replace(&mut self.keys, keys.clone());
         self.rewrap(|id| !keys.contains(&id));
@@ -101,7 +101,7 @@ impl ModelNode {
 #[derive(Clone, Debug)]
 enum Step {
     Store(usize, u8),
-    /// Makes a key of which only this node knows.
+    /// Creates a key on one node only.
     Rotate(usize),
     /// Removes the oldest key.
     Remove(usize),
@@ -146,7 +146,7 @@ fn perform(nodes: &mut [ModelNode], step: &Step, newest: &mut u32) {
         Step::SyncKeys(from, to) => {
             let removed = &nodes[from].removed | &nodes[to].removed;
             let keys = &(&nodes[from].keys | &nodes[to].keys) - &removed;
-            // The last key of all stays.
+            // The last key is never removed.
             if !keys.is_empty() {
                 nodes[to].apply_ring(keys, removed);
             }
@@ -171,7 +171,7 @@ proptest! {
         for step in &steps {
             perform(&mut nodes, step, &mut newest);
         }
-        // The nodes find each other again.
+        // Let the nodes converge.
         for _ in 0..4 {
             for (from, to) in [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)] {
                 perform(&mut nodes, &Step::SyncKeys(from, to), &mut newest);
@@ -209,7 +209,7 @@ fn ciphertext_is_bound_to_document_id() {
     assert!(node.vault.open(&secret_id(2), sealed).is_err());
     let moved = DocumentId::new(SECOND_FACTOR, "1");
     assert!(node.vault.open(&moved, sealed).is_err());
-    // A data key under another name is none.
+    // A data key does not unwrap under another id.
     let data_key = node.versions.by_kind(DATA_KEY).next().unwrap().clone();
     let stamp: VersionStamp = data_key.stamp().clone();
     let content = data_key.content().map(str::to_owned);
