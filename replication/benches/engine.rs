@@ -28,14 +28,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Sessions in the store.
 const SESSIONS: u64 = 1_000_000;
 
-/// Their life in milliseconds: long, because the measurements let hours pass. They never become
-/// idle.
+/// Long enough that no session expires, although the measurements simulate hours.
 const LONG_LIFETIME_MS: u64 = 90 * 86_400_000;
 
-/// Sessions that end at the same moment.
+/// The number of sessions that expire together.
 const EXPIRING_SESSIONS: u64 = 512;
 
-/// The life of those sessions, in milliseconds.
 const SHORT_LIFETIME_MS: u64 = 1_000;
 
 fn create(node: &mut SingleNode, number: u64, lifetime_ms: u64) -> TicketKey {
@@ -72,7 +70,7 @@ fn claim(node: &mut SingleNode, key: TicketKey) {
     };
 }
 
-/// Lets time pass until the sessions that have ended are forgotten.
+/// Advances time until only `sessions` entries are left.
 fn expire(node: &mut SingleNode, sessions: usize) {
     while node.store.len() > sessions {
         node.mono += 10_000;

@@ -1,9 +1,10 @@
-//! How long an empty node takes to fill itself from its peers (rule 20): whole nodes in one process,
-//! over real QUIC on loopback.
+//! Measures how long an empty node takes to bootstrap (rule 20), with whole nodes in one process
+//! over QUIC on loopback.
 //!
-//! `cargo bench -p castor-replication --bench fill -- [SESSIONS]` (default 1,000,000). The first node
-//! creates the sessions; the second fills itself from it, the third from both. Each line says how long
-//! the node took from its start until it was ready, and the CPU time of the whole process in between.
+//! `cargo bench -p castor-replication --bench fill -- [SESSIONS]` (default 1,000,000). The first
+//! node creates the sessions, the second bootstraps from it, and the third from both. Each line
+//! gives the time from a node's start until it was ready, and the CPU time of the whole process in
+//! between.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout)]
 
@@ -27,13 +28,12 @@ use session::session;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Creations under way at the same moment.
+/// The number of sessions created concurrently.
 const CONCURRENCY: u64 = 128;
 
-/// How often the third node is started and filled.
+/// How often a third node is bootstrapped.
 const REPETITIONS: usize = 3;
 
-/// The number of people who have these sessions.
 const USERS: u64 = 100_000;
 
 struct BenchCluster {

@@ -1,9 +1,8 @@
-//! Measures the memory of a session, as the allocator counts it and as the system sees it, and that
-//! of an empty node.
+//! Measures the memory of an empty node, and the allocated and resident memory per session.
 //!
-//! `cargo bench -p castor-replication --bench memory -- [SESSIONS]` (default 1,000,000, of a tenth as many people,
-//! each session with ten attributes). The count is what the engine requested from its allocator. Below the counting
-//! allocator is the system's; `--bench resident` measures the resident memory with the server's own allocator.
+//! `cargo bench -p castor-replication --bench memory -- [SESSIONS]` (default 1,000,000, with ten
+//! sessions per user and ten attributes each). The counting allocator wraps the system's; `--bench
+//! resident` measures resident memory with the server's own allocator.
 
 #![allow(
     clippy::unwrap_used,
@@ -48,7 +47,7 @@ impl MemoryBaseline {
     }
 }
 
-/// What an application with refresh tokens has in a session.
+/// Builds the grant that a client with refresh tokens adds to a session.
 fn refresh_grant(session: TicketKey) -> NewReusableTicket {
     NewReusableTicket {
         id: None,

@@ -1,8 +1,8 @@
-//! Measures the index of the sessions of each person, on one node.
+//! Measures the index from users to their sessions, on one node.
 //!
-//! `cargo bench -p castor-replication --bench people -- [SESSIONS]` (default 1,000,000, of a tenth as many
-//! people). Creates the sessions, then looks people up, and ends sessions. All times are CPU time, so that
-//! they hold on a busy machine.
+//! `cargo bench -p castor-replication --bench people -- [SESSIONS]` (default 1,000,000, with ten
+//! sessions per user). Creates the sessions, looks up users, and destroys sessions. All times are
+//! CPU time, so that they hold on a busy machine.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,10 +22,10 @@ use common::{SingleNode, resident_bytes, session, user_name};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of sessions that are ended, and of people who are looked up.
+/// The number of users looked up, and of sessions destroyed.
 const SAMPLE_SIZE: u64 = 100_000;
 
-/// How often each of these people is looked up.
+/// How often each user is looked up.
 const REPETITIONS: u64 = 10;
 
 /// CPU time of this process, which has one thread, in nanoseconds.

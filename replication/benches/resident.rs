@@ -1,11 +1,10 @@
-//! Measures the memory of a session with the server's own allocator, also after hours of sign-ins and
-//! sign-outs.
+//! Measures the memory per session with the server's own allocator, both fresh and after hours of
+//! logins and logouts.
 //!
-//! `cargo bench -p castor-replication --bench resident -- [SESSIONS]` (default 1,000,000, of a tenth as many
-//! people, each session with ten attributes). One process creates them all and then lets each visit five
-//! applications. Another one starts and ends sessions with very different lives, three times as many, while the
-//! existing ones visit one application after the other in any order: its memory is then as fragmented as a
-//! server's after a day.
+//! `cargo bench -p castor-replication --bench resident -- [SESSIONS]` (default 1,000,000, with ten
+//! sessions per user and ten attributes each). One process creates all sessions and lets each visit
+//! five services. A second creates three times as many with widely varying lifetimes, interleaved
+//! with random visits, so that its memory is as fragmented as a server's after a day.
 
 #![allow(
     clippy::unwrap_used,
@@ -23,10 +22,9 @@ use common::{SingleNode, resident_bytes, session, visit};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The time that [`SingleNode`] lets pass with each command, in microseconds.
+/// How far [`SingleNode`] advances its clock per command.
 const MICROS_PER_COMMAND: u64 = 20;
 
-/// Applications that a session visits in its life.
 const SERVICES_PER_SESSION: u64 = 5;
 
 fn create(node: &mut SingleNode, number: u64, lifetime_ms: u64) -> TicketKey {
@@ -35,7 +33,7 @@ fn create(node: &mut SingleNode, number: u64, lifetime_ms: u64) -> TicketKey {
     node.create(request)
 }
 
-/// `own` is the number of bytes per session that this bench itself uses.
+/// `overhead` is the number of bytes per session that the benchmark itself uses.
 fn print_usage(node: &SingleNode, label: &str, before: u64, overhead: usize) {
     let sessions = node.store.len() as u64;
     println!(
@@ -73,8 +71,7 @@ fn measure_churn(sessions: u64) {
         (random >> 33) % below
     };
     let mean_ms = sessions * (1 + SERVICES_PER_SESSION) * MICROS_PER_COMMAND / 1_000;
-    // A session visits applications here only while it is one of the latest; some of these have
-    // ended.
+    // Only the most recent sessions visit services. Some of them have already expired.
     let mut latest: Vec<(TicketKey, u64)> = Vec::with_capacity(sessions as usize);
     let (mut visits, mut created) = (0, 0);
     for number in 0..3 * sessions {

@@ -38,7 +38,6 @@ pub(crate) async fn start(
     Cluster::start(settings).await.unwrap()
 }
 
-/// Returns when the condition holds.
 pub(crate) async fn wait_until(mut done: impl AsyncFnMut() -> bool) {
     while !done().await {
         tokio::time::sleep(Duration::from_millis(2)).await;

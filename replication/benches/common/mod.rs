@@ -1,6 +1,6 @@
-//! Shared by the benches of the engine: a single node without a network, and a person's session.
+//! Helpers for the engine benchmarks: a single node without a network, and a sample session.
 //!
-//! Benches of whole nodes include [`session`] and `cluster.rs` by their paths.
+//! Benchmarks of whole nodes include [`session`] and `cluster.rs` by their paths.
 
 mod session;
 
@@ -80,7 +80,6 @@ impl SingleNode {
         result.expect("a node alone answers at once")
     }
 
-    /// Makes a session.
     pub(crate) fn create(&mut self, request: NewReusableTicket) -> TicketKey {
         let Reply::Created(Ok(created)) = self.execute(Command::Create(Box::new(request))) else {
             panic!("not created");
@@ -94,8 +93,8 @@ pub(crate) fn now_at(mono: u64) -> Now {
     Now { mono, wall }
 }
 
-/// Lets a session visit some of five applications; its tickets' ids have the form that three nodes give
-/// them.
+/// Records visits to a range of services. The ticket ids have the form used in a three-node
+/// cluster.
 #[allow(dead_code, reason = "not every bench visits")]
 pub(crate) fn visit(node: &mut SingleNode, key: TicketKey, range: std::ops::Range<u64>) {
     let service_use = |index: u64| {
@@ -117,7 +116,6 @@ pub(crate) fn visit(node: &mut SingleNode, key: TicketKey, range: std::ops::Rang
     ));
 }
 
-/// Resident memory of this process, bytes.
 pub(crate) fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages = status.split_whitespace().nth(1).unwrap();

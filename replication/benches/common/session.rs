@@ -1,14 +1,13 @@
-//! A person's session, as all benches create it.
+//! The sample session that all benchmarks create.
 
 use castor_proto::ticket::{Payload, Principal, Tgt};
 use castor_replication::engine::NewReusableTicket;
 
-/// The name of a person.
 pub(crate) fn user_name(number: u64) -> String {
     format!("user{number:07}")
 }
 
-/// The session of a person, with these attributes.
+/// Builds a user's session with these attributes.
 pub(crate) fn session_with(user: u64, attributes: Vec<(String, Vec<String>)>) -> NewReusableTicket {
     let id = user_name(user);
     NewReusableTicket {
@@ -28,7 +27,7 @@ pub(crate) fn session_with(user: u64, attributes: Vec<(String, Vec<String>)>) ->
     }
 }
 
-/// The same with ten attributes.
+/// Builds a user's session with ten attributes.
 #[allow(dead_code, reason = "one bench has a value of its own")]
 pub(crate) fn session(user: u64) -> NewReusableTicket {
     let mail = format!("{}@example.org", user_name(user));

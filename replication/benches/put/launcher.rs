@@ -10,7 +10,6 @@ use castor_replication::driver::wall_ms;
 use crate::cluster::CLUSTER;
 use crate::node::BenchNode;
 
-/// A cluster that is being started.
 pub(crate) struct ClusterLauncher {
     ca: CertificateAuthority,
     folder: PathBuf,
@@ -27,7 +26,7 @@ impl ClusterLauncher {
         }
     }
 
-    /// Starts a process: a node that knows the earlier ones.
+    /// Starts a node process with the earlier nodes as its seeds.
     pub(crate) async fn start(&mut self, name: &str) -> BenchNode {
         let node = NodeName::parse(name).unwrap();
         let pem = self.ca.issue_node(&node, wall_ms(), 1).unwrap();
@@ -45,7 +44,7 @@ impl ClusterLauncher {
         self.seeds.pop();
     }
 
-    /// Three nodes that know each other and serve.
+    /// Starts three nodes and waits until they are ready and linked.
     pub(crate) async fn start_three(&mut self) -> Vec<BenchNode> {
         let mut nodes = Vec::new();
         for name in ["node-a", "node-b", "node-c"] {

@@ -11,7 +11,7 @@ use crate::cluster::cpu_time;
 /// Size of a value in bytes.
 pub(crate) const VALUE_BYTES: usize = 512;
 
-/// Time at the start of a slice that is not counted, in milliseconds.
+/// The start of each measurement, which is discarded.
 const WARM_UP_MS: u64 = 300;
 
 /// The value for this number; no two are equal. It is cheap to make, because the measuring process uses the same
@@ -29,7 +29,7 @@ pub(crate) fn value(number: u64) -> String {
     text
 }
 
-/// The result of one slice of time.
+/// The result of one measurement.
 #[derive(Clone, Default)]
 pub(crate) struct LoadSample {
     /// Duration of each put in microseconds, ascending.
@@ -56,14 +56,13 @@ impl LoadSample {
         self.cpu as f64 / self.latencies.len().max(1) as f64
     }
 
-    /// The slice with the median rate.
+    /// Returns the sample with the median rate.
     pub(crate) fn median(samples: &[Self]) -> Option<Self> {
         let mut order: Vec<&Self> = samples.iter().collect();
         order.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
         order.get(order.len() / 2).map(|sample| (*sample).clone())
     }
 
-    /// The result as one line.
     pub(crate) fn to_line(&self) -> String {
         let mut line = format!("{} {} {}", self.millis, self.partial, self.cpu);
         for latency in &self.latencies {
@@ -85,14 +84,12 @@ impl LoadSample {
     }
 }
 
-/// The median of some durations.
 pub(crate) fn median(durations: &mut [u64]) -> Option<u64> {
     durations.sort_unstable();
     durations.get(durations.len() / 2).copied()
 }
 
-/// Runs the loop for this long with one task per slot; `put` returns whether both other processes have the
-/// value, and `slot` makes the slots.
+/// Runs one task per slot for `millis`. `put` returns whether both other processes have the value.
 pub(crate) async fn closed_loop<S, P>(
     slots: Vec<S>,
     millis: u64,

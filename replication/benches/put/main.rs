@@ -65,7 +65,6 @@ async fn main() {
     }
 }
 
-/// Prints one line for a slice of time.
 fn print_sample(system: &str, in_flight: usize, sample: &LoadSample) {
     println!(
         "{system:>6} {in_flight:>3} in flight: {:>7.0}/s  p50 {:>6} us  p99 {:>6} us  max {:>7} us  {:>5.1} us of CPU each{}",
@@ -130,7 +129,7 @@ async fn bench_puts(options: &BenchOptions) {
         );
     }
     if let Some(redis) = &redis {
-        // Not comparable, because a client that asks for one of the values waits for all of them. Printed
+        // Not comparable, because each client would wait for the whole pipeline. It is printed
         // because it is faster.
         let sample = redis.put_pipelined(64, options.millis).await;
         print_sample("Redis", 64, &sample);

@@ -1,6 +1,6 @@
-//! A process of this program that runs one node, and the pipe by which its parent controls it.
+//! A child process that runs one node, controlled by its parent through a pipe.
 //!
-//! It ends when its standard input does, and so together with its parent, however that ends.
+//! It exits when its standard input closes, so it never outlives the parent.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -22,10 +22,8 @@ use crate::cluster::{self, wait_until};
 use crate::load::{LoadSample, closed_loop, value};
 use crate::session::session_with;
 
-/// Creations under way at the same moment while the sessions are made that are not measured.
 const PRELOAD_CONCURRENCY: u64 = 256;
 
-/// The number of people who have these sessions.
 const USERS: u64 = 100_000;
 
 /// A node, as the parent process sees it.
@@ -118,7 +116,7 @@ impl BenchNode {
     }
 }
 
-/// The node itself: `node NAME FOLDER SEEDS`.
+/// The entry point of the child process: `node NAME FOLDER SEEDS`.
 pub(crate) async fn run_child(args: &[String]) {
     let [_, name, folder, seeds] = args else {
         panic!("node NAME FOLDER SEEDS");
@@ -168,7 +166,7 @@ async fn start(name: &str, folder: &Path, seeds: &str) -> Cluster {
     cluster::start(node, &identity, seeds).await
 }
 
-/// The session of a person, with one attribute: the value.
+/// Builds a session whose only attribute is the benchmark value.
 fn session(number: u64) -> NewReusableTicket {
     let attributes = vec![("value".into(), vec![value(number)])];
     session_with(number % USERS, attributes)

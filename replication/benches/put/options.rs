@@ -1,4 +1,4 @@
-//! The options of the bench: the words after `--bench put --`.
+//! The command-line options that follow `--bench put --`.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -12,9 +12,9 @@ pub(crate) struct BenchOptions {
     pub(crate) folder: PathBuf,
     /// How often each system is measured.
     pub(crate) rounds: usize,
-    /// Duration of one slice.
+    /// The duration of one measurement.
     pub(crate) millis: u64,
-    /// Puts under way at the same moment.
+    /// The concurrency levels to measure.
     pub(crate) in_flight: Vec<usize>,
     /// Number of sessions that the third process fetches.
     pub(crate) sessions: u64,
@@ -24,7 +24,7 @@ pub(crate) struct BenchOptions {
 }
 
 impl BenchOptions {
-    /// Panics with the usage when a word is unknown.
+    /// Panics with the usage text on an unknown option.
     pub(crate) fn parse(args: &[String]) -> Self {
         let mut options = Self {
             folder: std::env::temp_dir().join(format!("castor-put.{}", std::process::id())),

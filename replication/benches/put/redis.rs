@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 use crate::SETUP_TIMEOUT;
 use crate::load::{LoadSample, VALUE_BYTES, closed_loop, value};
 
-/// Values per write while the values are set that are not measured.
+/// The number of values per write during the preload.
 const PRELOAD_BATCH: u64 = 1_000;
 
 struct RedisServer {
@@ -70,7 +70,7 @@ impl RedisServer {
         self.process.id().expect("it runs")
     }
 
-    /// Repeats the question until the answer is as wished.
+    /// Repeats a command until its response is as expected.
     async fn poll_until(&self, command: &str, is_expected: impl Fn(&str) -> bool) {
         let polling = async {
             loop {
@@ -149,7 +149,7 @@ impl RedisCluster {
         .await
     }
 
-    /// One client that sends several puts in one write; each of them counts.
+    /// Measures one client that sends `count` puts per write.
     pub(crate) async fn put_pipelined(&self, count: u64, millis: u64) -> LoadSample {
         let connection = RedisConnection::open(self.primary.port).await.unwrap();
         let slots = vec![(connection, Rc::clone(&self.counter))];
@@ -271,7 +271,7 @@ impl RedisConnection {
         response.ends_with(format!("\r\n:{replicas}\r\n").as_bytes())
     }
 
-    /// Sends a question of single words; returns the whole answer.
+    /// Sends an inline command and returns the complete response.
     async fn request(&mut self, command: &str) -> String {
         self.stream.write_all(command.as_bytes()).await.unwrap();
         self.stream.write_all(b"\r\n").await.unwrap();

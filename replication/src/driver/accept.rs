@@ -1,9 +1,9 @@
-//! Accepts connections from peers: the handshake, the hello, and then reading the peer or calling
-//! it back.
+//! Accepts connections from peers: runs the TLS handshake and the hello, then serves the link or
+//! dials back.
 //!
-//! Promises: the number and duration of half-open handshakes are limited, and strangers cannot take
-//! the slots of peers; a refused hello is answered with the reason, and counted; a process gets a name
-//! that another process has only when that one no longer answers.
+//! Half-open handshakes are limited in number and duration, and unknown addresses cannot take the
+//! slots reserved for peers. A refused hello is counted, and the response gives the reason. A
+//! process may take over a node name only if its current holder no longer responds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ pub(super) async fn accept_loop(shared: Arc<NetworkState>) {
             continue;
         };
         if slot.needs_validation && !incoming.remote_address_validated() && incoming.may_retry() {
-            // Refused only when a retry was sent before, which `may_retry` excludes.
+            // Fails only after an earlier retry, which `may_retry` rules out.
             let _ = incoming.retry();
             continue;
         }
@@ -120,7 +120,7 @@ async fn handle_hello(
                 log_refusal(&shared, &connection, &hello, &refusal);
             }
             let refusal = refusal_for_peer(refusal, &hello);
-            // The caller may be gone; it will call again.
+            // If the dialer is already gone, it will retry.
             let _ = send_response(&mut reply_stream, &HelloResponse::Refused(refusal)).await;
             let _ = timeout(HELLO_TIMEOUT, reply_stream.stopped()).await;
             connection.close(CODE_REFUSED, b"refused");
@@ -128,8 +128,9 @@ async fn handle_hello(
     }
 }
 
-/// The refusal that the caller is told. A release with wire version 2 that is refused for its version would go on alone,
-/// without sessions, and sign out everybody whom the proxy sends to it. It stops when it is told that it is banned.
+/// Adapts a refusal to the peer's release. A node with wire version 2 that is refused for its
+/// version would keep running alone, without sessions, and log out every user routed to it. It
+/// exits if it is refused as banned.
 fn refusal_for_peer(refusal: HelloRefusal, hello: &Hello) -> HelloRefusal {
     match refusal {
         HelloRefusal::NoCommonVersion(_) if hello.wire.max == WireVersion::V2.number() => {
@@ -166,8 +167,8 @@ fn log_refusal(
 }
 
 fn reject(shared: &NetworkState, connection: &Connection, reason: &str) {
-    // Not counted here: a TLS failure was counted in the handshake, and a peer that closes properly
-    // (because there is a link already) has done nothing wrong.
+    // Do not count TLS failures, which the handshake has counted, or a clean close by a peer that
+    // already has a link.
     let is_expected = match connection.close_reason() {
         Some(quinn::ConnectionError::ApplicationClosed(_)) => true,
         Some(error) => is_tls_failure(&error),
@@ -198,7 +199,8 @@ async fn send_response(stream: &mut SendStream, response: &HelloResponse) -> Opt
     stream.finish().ok()
 }
 
-/// A certificate without an installation fits any, so that clusters can be upgraded and hosts can join.
+/// A certificate without an installation id matches any installation, so that clusters can be
+/// upgraded and hosts can join.
 fn is_same_installation(shared: &NetworkState, certificate: &CertificateDetails) -> bool {
     let own = shared.credentials.borrow().installation.clone();
     let both = own.zip(certificate.installation(&shared.cluster));
@@ -282,7 +284,7 @@ async fn validate_hello(
     })
 }
 
-/// Answers the hello of a peer that makes a link, and reads it until it closes.
+/// Accepts the peer's hello, and reads from the connection until it closes.
 async fn serve(
     shared: Arc<NetworkState>,
     connection: Connection,
@@ -336,7 +338,7 @@ fn build_acceptance(shared: &NetworkState, peer: &PeerIdentity) -> HelloResponse
     })
 }
 
-/// Calls back a peer that may not make the connection itself.
+/// Dials back a peer whose name does not allow it to open the shared connection.
 async fn call_back(
     shared: &Arc<NetworkState>,
     connection: &Connection,
@@ -349,18 +351,18 @@ async fn call_back(
     else {
         return reject(shared, connection, "crowded");
     };
-    // The peer may be gone; it will knock again.
+    // If the peer is already gone, it will retry.
     let _ = send_response(&mut reply_stream, &build_acceptance(shared, peer)).await;
     let link = shared.registry().outgoing(&peer.member);
     match link.filter(|link| link.connection.close_reason().is_none()) {
         None => shared.dial_now(peer.advertise),
         Some(link) if moved || !has_same_certificate(&link.connection, connection) => {
             let address = if moved { peer.advertise } else { link.address };
-            // A full queue means that the link has been told already.
+            // A full queue means that a command is already pending.
             let _ = link.commands.try_send(LinkCommand::Renew(address));
         }
-        // The peer knocks although there is a link. If it has lost that link, it resets the
-        // connection when the probe arrives.
+        // The peer requests a callback although a link exists. If it has lost that link, the probe
+        // makes it reset the connection.
         Some(link) => drop(any_responds(&[link.connection]).await),
     }
     let _ = timeout(HELLO_TIMEOUT, connection.closed()).await;

@@ -1,13 +1,12 @@
-//! Chooses the address that the other nodes are told. No other host is told an address that leads back to itself, such as the one
-//! that Debian gives a host's own name.
+//! Chooses the address that this node advertises. Other hosts are never given a loopback address,
+//! such as the one that Debian assigns to a host's own name.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use super::shared::NetworkState;
 
-/// Tells the peers this node's present address, when its name no longer resolves to the address
-/// that they know.
+/// Advertises a new address when this node's name no longer resolves to the current one.
 pub(super) fn update_from_dns(shared: &NetworkState, addresses: &[SocketAddr]) {
     let before = shared.advertise();
     let now = choose_advertise_address(shared.config.listen, addresses);
@@ -22,7 +21,6 @@ pub(super) fn update_from_dns(shared: &NetworkState, addresses: &[SocketAddr]) {
     shared.credentials.send_modify(|_| {});
 }
 
-/// From how far away an address can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum AddressScope {
     Host,
@@ -43,8 +41,8 @@ fn scope(ip: IpAddr) -> AddressScope {
     }
 }
 
-/// Before this node tells its address to a peer: if that cannot be used from where the peer is, takes the one at which the peer
-/// has reached this node, or from which this node reaches the peer.
+/// Replaces the advertised address if its scope is too narrow for `peer`. Uses the address at which
+/// the peer reached this node, or from which this node reaches the peer.
 pub(super) fn ensure_routable_from(
     shared: &NetworkState,
     peer: SocketAddr,
@@ -71,7 +69,7 @@ pub(super) fn ensure_routable_from(
     }
 }
 
-/// The address from which this host sends to another one. This sends nothing.
+/// Returns the local address that this host uses to reach `peer`, without sending anything.
 ///
 /// # Errors
 /// There is no route.
@@ -85,9 +83,8 @@ pub fn source_address_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-/// The address among these at which other nodes can reach a node that listens there. A node that listens on all
-/// addresses of both kinds takes IPv4 first, which nodes without IPv6 understand, too. Addresses that lead back to the host
-/// that uses them come last.
+/// Chooses the address to advertise for a node bound to `listen`. A dual-stack listener prefers
+/// IPv4, which nodes without IPv6 can also reach. Loopback addresses come last.
 #[must_use]
 pub fn choose_advertise_address(
     listen: SocketAddr,
@@ -100,7 +97,7 @@ pub fn choose_advertise_address(
         (false, false) => address.is_ipv6(),
     };
     let compatible = addresses.iter().filter(is_compatible);
-    // Of equal ones, the first.
+    // On a tie, the first address wins.
     let order = |address: &&SocketAddr| (Reverse(scope(address.ip())), address.is_ipv6());
     compatible.min_by_key(order).copied()
 }

@@ -1,7 +1,8 @@
-//! Which certificates a ban refuses.
+//! Decides which certificates a ban applies to.
 //!
-//! An orchestrator gives the name of a deleted pod to the next one. So a ban refuses the certificates of that name that a join
-//! token made until the ban, and admits later ones. Every other certificate is refused by its name alone.
+//! An orchestrator reuses the name of a deleted pod. A certificate issued through a join token is
+//! therefore refused only if it predates the ban. Any other certificate is refused by its name
+//! alone.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use castor_proto::ids::{NodeName, WallMs};
 pub struct BanList(BTreeMap<NodeName, WallMs>);
 
 impl BanList {
-    /// Whether a certificate of this node is refused. `joined_at` is when a join token made it, if one did.
+    /// Returns whether a certificate for `node` is banned. `joined_at` is its issue time if it came
+    /// from a join token.
     #[must_use]
     pub fn refuses(&self, node: &NodeName, joined_at: Option<WallMs>) -> bool {
         self.0

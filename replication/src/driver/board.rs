@@ -1,8 +1,9 @@
-//! What the application of a node tells those of the other nodes, and which nodes it has banned.
+//! State that the server shares with the network: gossiped notes, bans, join keys and incoming peer
+//! queries.
 //!
-//! Notes travel by gossip, each under a name that the application chooses. Promises: every node that is alive has them
-//! within a second, also one that starts later; they outlast a restart of the network in the same process; older
-//! releases ignore them.
+//! A note is a small key-value pair that a component of the server publishes by gossip. Every live
+//! node receives it within a second, including nodes that start later. Notes survive a restart of
+//! the network within the process. Older releases ignore them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,27 +19,27 @@ use super::gossip_keys::{self, GossipKeyValueError};
 use super::unreachable::UnreachableSeed;
 
 const KEY_PREFIX: &str = "note.";
-/// Most notes that are read of one node: all keys of the cluster, all that were removed, and all banned nodes.
+/// The maximum number of notes read per node. It must cover all current and removed cluster keys,
+/// and all bans.
 const MAX_NOTES: usize = 512;
 
-/// Questions that wait for the application.
 const MAX_PENDING_QUERIES: usize = 64;
 
-/// The notes of a node, by name. Each name begins with the part of the application that wrote it, and a dot.
+/// A node's notes by name. Each name starts with a namespace and a dot.
 pub type GossipNotes = BTreeMap<String, String>;
 
-/// A question of another node's application.
+/// A query from another node.
 #[derive(Debug)]
 pub struct IncomingQuery {
-    /// The node that asks.
+    /// The sender.
     pub from: NodeName,
-    /// What it asks.
+    /// The encoded query.
     pub payload: Vec<u8>,
-    /// Where the answer goes; without one the other node gets an error.
+    /// The channel for the response. If it is dropped, the sender gets an error.
     pub reply: oneshot::Sender<Vec<u8>>,
 }
 
-/// Outlives the network, which reads and fills it.
+/// The state shared between the server and the network. It outlives restarts of the network.
 #[derive(Debug)]
 pub struct GossipBoard {
     own_notes: watch::Sender<GossipNotes>,
@@ -70,10 +71,10 @@ impl Default for GossipBoard {
 const TOKEN_NAMESPACE: &str = "token";
 
 impl GossipBoard {
-    /// Tells the other nodes these notes of one part of the application, and none that it told before.
+    /// Replaces the published notes of one namespace.
     ///
     /// # Errors
-    /// Gossip cannot carry one of them; nothing has changed.
+    /// A key or value is not valid for gossip. Nothing is changed in that case.
     pub fn publish(&self, namespace: &str, notes: &GossipNotes) -> Result<(), GossipKeyValueError> {
         let qualify =
             |(name, text): (&String, &String)| (format!("{namespace}.{name}"), text.clone());
@@ -90,29 +91,31 @@ impl GossipBoard {
         Ok(())
     }
 
-    /// The notes of the other nodes that are alive.
+    /// Subscribes to the notes of the live peers.
     pub fn peer_notes(&self) -> watch::Receiver<BTreeMap<NodeName, GossipNotes>> {
         self.peer_notes.subscribe()
     }
 
-    /// Refuses these nodes from now on and closes their links; lets in all others.
+    /// Replaces the ban list, and closes the links to banned nodes.
     pub fn set_banned(&self, bans: BanList) {
         self.banned.send_replace(bans);
     }
 
-    /// When a join token made the certificate with which this peer last linked; `None` if none did.
+    /// Returns the issue time of the certificate with which this peer last linked, if it came from
+    /// a join token.
     pub fn joined_at(&self, node: &NodeName) -> Option<WallMs> {
         self.joined.borrow().get(node).copied()
     }
 
-    /// Links with peers that have one of these keys, even if they have no key of the ring. They then get the ring from the notes.
+    /// Admits peers that have one of these keys, even without a key of the ring. They then get the
+    /// ring from the notes.
     pub fn set_join_keys(&self, keys: Vec<KeyId>) {
         self.join_keys.send_replace(keys);
     }
 
     /// Announces which join token this node has, and in which round of a replacement.
     pub fn set_token(&self, label: Option<String>) {
-        // Cannot fail: it is short.
+        // Cannot fail, because the label is short.
         let _ = self.publish(
             TOKEN_NAMESPACE,
             &label
@@ -145,12 +148,12 @@ impl GossipBoard {
         self.joined.send_replace(peers);
     }
 
-    /// The notes of this node, of all parts of the application.
+    /// Subscribes to this node's notes in all namespaces.
     pub fn own_notes(&self) -> watch::Receiver<GossipNotes> {
         self.own_notes.subscribe()
     }
 
-    /// The questions of other nodes; only the first caller gets them.
+    /// Takes the receiver of incoming queries. Returns `None` after the first call.
     pub fn take_queries(&self) -> Option<mpsc::Receiver<IncomingQuery>> {
         let mut query_rx = self.query_rx.lock().unwrap_or_else(PoisonError::into_inner);
         query_rx.take()
@@ -173,7 +176,6 @@ impl GossipBoard {
         self.banned.subscribe()
     }
 
-    /// Takes in what the nodes that are alive publish.
     pub(super) fn update_peer_notes<'a>(
         &self,
         live: impl Iterator<Item = (NodeName, &'a NodeState)>,
@@ -186,7 +188,7 @@ impl GossipBoard {
     }
 }
 
-/// The notes that one part of the application has written.
+/// Returns the notes in one namespace, without the prefix.
 pub fn notes_in_namespace<'a>(
     notes: &'a GossipNotes,
     namespace: &'a str,

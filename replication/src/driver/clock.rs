@@ -11,8 +11,9 @@ use tokio::time::Instant;
 
 use crate::engine::{Micros, Now};
 
-/// Reads both clocks of this machine, or of a simulation. Clones share the monotonic origin. Monotonic time includes
-/// the time that the machine was suspended, so that a ticket that ends on Friday night has ended on Monday.
+/// The monotonic and wall clocks of this machine, or of a simulation. Clones share the monotonic
+/// origin. Monotonic time includes system suspend, so tickets keep expiring while the machine
+/// sleeps.
 #[derive(Debug, Clone)]
 pub struct Clock(ClockSource);
 
@@ -35,14 +36,14 @@ impl Default for Clock {
 }
 
 impl Clock {
-    /// A clock whose monotonic time begins at one hour, so that "long ago" can be subtracted.
+    /// Creates a system clock. Monotonic time starts at one hour, so that subtracting a duration
+    /// does not underflow.
     #[must_use]
     pub fn new() -> Self {
         Self(ClockSource::System(since_boot()))
     }
 
-    /// A clock whose wall time starts at `wall` and advances with the runtime's time, whatever the
-    /// machine's clock says.
+    /// Creates a clock whose wall time starts at `wall` and advances with the runtime's time.
     #[must_use]
     pub fn simulated(wall: WallMs) -> Self {
         Self(ClockSource::Simulated {
@@ -74,7 +75,8 @@ impl Clock {
         u64::try_from(mono.as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// How often a simulated clock and its clones have been read. The machine's clock does not count.
+    /// Returns how often a simulated clock and its clones have been read. Always 0 for the system
+    /// clock.
     #[must_use]
     pub fn readings(&self) -> u64 {
         match &self.0 {
@@ -108,7 +110,7 @@ fn milliseconds(duration: Duration) -> u64 {
 /// Fills a buffer with random bytes from the operating system.
 ///
 /// # Errors
-/// The operating system gives none; nothing that needs secrets can continue.
+/// The system's random source fails. Nothing that needs secrets can continue then.
 #[expect(
     clippy::disallowed_methods,
     reason = "the one place that draws randomness"
@@ -137,10 +139,10 @@ pub(super) fn instant() -> Instant {
     Instant::now()
 }
 
-/// 24 random bytes, new for every sealing.
+/// Generates a random 24-byte nonce for one envelope.
 ///
 /// # Errors
-/// The operating system gives none.
+/// The system's random source fails.
 pub(super) fn nonce() -> Result<Nonce, std::io::Error> {
     let mut nonce = Nonce::default();
     fill_random(&mut nonce)?;

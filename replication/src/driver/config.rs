@@ -1,4 +1,4 @@
-//! What a network is started with.
+//! The configuration of the peer network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use super::board::GossipBoard;
 use super::clock;
 use super::environment::NetworkEnvironment;
 
-/// What a network needs to know.
+/// The settings of a peer network.
 #[derive(Clone, Debug)]
 pub struct NetworkConfig {
-    /// This process.
+    /// This node's name and incarnation.
     pub me: Member,
-    /// The zone of this node, which the others are told.
+    /// The zone that this node announces.
     pub zone: Option<ZoneName>,
     /// Rises with every start of this node: the wall clock at the start, in milliseconds.
     pub generation: WallMs,
@@ -25,27 +25,28 @@ pub struct NetworkConfig {
     pub listen: SocketAddr,
     /// Where peers reach this node; port 0 stands for the port listened on.
     pub advertise: SocketAddr,
-    /// The name, `host:port`, that `advertise` was resolved from, when there is one: this node follows it
-    /// when its address changes.
+    /// The `host:port` that `advertise` was resolved from, if any. The node follows changes of its
+    /// address.
     pub advertise_name: Option<String>,
-    /// Where to look for peers first, `host:port`; called for ever, so that a split heals.
+    /// The seeds, as `host:port`. They are dialed indefinitely, so that a partition heals.
     pub seeds: Vec<String>,
-    /// Where peers were before this process started. They are called for a while, in case DNS fails.
+    /// Peer addresses from before this process started. They are dialed for a while, in case DNS
+    /// fails.
     pub last_addresses: Vec<SocketAddr>,
     /// Wire versions to speak (`cluster.wire_max` may cap them).
     pub wire: VersionRange,
     /// The phase that the first hello names.
     pub phase: Phase,
-    /// How long a refusal because the name is in use is retried before it is fatal: longer than
+    /// How long a "name in use" refusal is retried before it is fatal. It exceeds the time that
     /// peers need to notice that an earlier process is gone.
     pub name_conflict_timeout: Duration,
-    /// How long an address is still called after its last mention.
+    /// How long an address is still dialed after it was last mentioned.
     pub forget_after: Duration,
     /// Timing of the membership protocol.
     pub gossip: GossipSettings,
-    /// What the application tells the other nodes.
+    /// The state shared with the server.
     pub board: Arc<GossipBoard>,
-    /// The machine, or a simulation of one.
+    /// The real or simulated system interfaces.
     pub environment: NetworkEnvironment,
 }
 
@@ -84,8 +85,7 @@ pub struct GossipSettings {
     pub initial_interval: Duration,
     /// Longer pauses do not influence the average.
     pub max_interval: Duration,
-    /// A node that was heard within this time is not dead, whatever the failure detector has
-    /// learnt.
+    /// A node that was heard within this time is alive, regardless of the failure detector.
     pub min_silence: Duration,
     /// How long a dead node stays a member.
     pub forget_after: Duration,

@@ -1,14 +1,13 @@
-//! Decides how much a link may have under way: what congestion control allows, but never less than
-//! a floor.
+//! Congestion control for links: CUBIC with a floor under the window.
 //!
-//! Congestion control takes each lost packet as a sign of a full network and halves its window, down to
-//! two packets. A link between nodes carries little, so its window hardly ever grows again: on a path
-//! that loses one packet in twenty, claims would wait for the window rather than for the network. Below
-//! the floor there are only a few packets in each round trip, which cannot flood a network.
+//! CUBIC treats every lost packet as congestion and shrinks its window, down to two packets. A link
+//! between nodes carries little traffic, so its window hardly grows back. With 5% random loss,
+//! claims would wait for the window rather than for the network. Traffic below the floor is too
+//! small to flood a network.
 //!
-//! A slow line is the exception: what does not fit into its queue is lost, whatever the round trip. So
-//! the floor gives way when far more is lost than a bad path loses at random, down to what the line
-//! can hold. `narrow.rs` measures both.
+//! The exception is a slow path, which drops whatever does not fit into its queue. The floor is
+//! therefore lowered when the loss is far above what a bad path loses at random.
+//! `congestion_tests.rs` measures both cases.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -17,24 +16,22 @@ use std::time::Instant;
 use quinn_proto::RttEstimator;
 use quinn_proto::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 
-/// Bytes that a link may always have under way (128 KiB), unless so many of them are lost that the path
-/// cannot hold them. On a slow line of 10 Mbit/s this is a tenth of a second of traffic; with a round trip of
-/// 200 ms it gives 5 Mbit/s.
+/// The initial and highest floor (128 KiB). At 10 Mbit/s this is a tenth of a second of traffic;
+/// with a round trip of 200 ms it allows 5 Mbit/s.
 pub(super) const MAX_FLOOR_BYTES: u64 = 128 << 10;
 
 /// The floor never falls below this many packets.
 const MIN_FLOOR_PACKETS: u64 = 4;
 
-/// The loss is judged each time this many packets were acknowledged or lost.
+/// The floor is adjusted each time this many packets have been acknowledged or lost.
 const SAMPLE_PACKETS: u64 = 32;
 
-/// The floor is halved when more than one part in this many was lost.
+/// The floor is halved when more than one packet in this many is lost.
 const HIGH_LOSS_ONE_IN: u64 = 4;
 
-/// The floor grows again, by a packet, when less than one part in this many was lost.
+/// The floor grows by one packet when fewer than one in this many is lost.
 const LOW_LOSS_ONE_IN: u64 = 8;
 
-/// Makes the congestion control of a connection.
 #[derive(Debug, Default)]
 pub(super) struct FlooredCubicFactory {
     cubic: Arc<CubicConfig>,
@@ -48,12 +45,11 @@ impl ControllerFactory for FlooredCubicFactory {
     }
 }
 
-/// The floor of a connection.
 #[derive(Debug, Clone)]
 struct WindowFloor {
     mtu: u64,
     bytes: u64,
-    /// Bytes acknowledged since the loss was last judged.
+    /// Bytes acknowledged in the current sample.
     acked: u64,
     lost: u64,
 }
@@ -144,7 +140,7 @@ impl Controller for FlooredCubic {
     }
 }
 
-/// The floor as it would be if it never gave way.
+/// Builds a controller whose floor is never lowered.
 #[cfg(test)]
 pub(super) fn fixed_floor_controller(now: Instant, mtu: u16) -> Box<dyn Controller> {
     let mut floor = WindowFloor::new(mtu);

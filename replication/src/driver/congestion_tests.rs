@@ -1,7 +1,7 @@
-//! Measures the effect of the window's floor on slow and on lossy lines: two real QUIC connections in
-//! simulated time, one line between them, a flood on one stream and heartbeats on another.
+//! Measures the effect of the congestion window's floor on slow and lossy paths. Two real QUIC
+//! endpoints run in simulated time, with a flood on one stream and heartbeats on another.
 //!
-//! The measurements print themselves: `cargo test -p castor-replication narrow -- --nocapture`.
+//! To print the measurements: `cargo test -p castor-replication congestion_tests -- --nocapture`.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -30,11 +30,10 @@ struct PathParams {
     bytes_per_second: u64,
     queue: u64,
     delay: Duration,
-    /// Randomly lost datagrams, of 1,000.
+    /// Random loss, per 1,000 datagrams.
     loss: u64,
 }
 
-/// One direction of a line.
 struct OneWayPath {
     params: PathParams,
     free_at: Instant,
@@ -143,12 +142,11 @@ impl TestEndpoint {
     }
 }
 
-/// The result of one measurement.
 #[derive(Debug)]
 struct Measurement {
     /// Bytes of the flood that arrive, per second.
     bytes_per_second: u64,
-    /// Lost datagrams, of 100.
+    /// Lost datagrams, in percent.
     lost: u64,
     /// Time from writing a heartbeat to reading it.
     heartbeat_delays: Vec<Duration>,
@@ -189,7 +187,7 @@ fn configs(factory: Arc<dyn ControllerFactory + Send + Sync>) -> (ClientConfig, 
     (client, server)
 }
 
-/// Floods a line for a while and sends heartbeats at the same time.
+/// Floods a path while sending heartbeats.
 fn measure(params: PathParams, factory: Arc<dyn ControllerFactory + Send + Sync>) -> Measurement {
     let (client, server) = configs(factory);
     let start = clock::instant().into_std();
@@ -247,7 +245,7 @@ fn measure(params: PathParams, factory: Arc<dyn ControllerFactory + Send + Sync>
     }
 }
 
-/// What is written at one end and read at the other.
+/// The flood and the heartbeats, written at one end and read at the other.
 struct Traffic {
     start: Instant,
     next_beat: Instant,
@@ -296,7 +294,7 @@ impl Traffic {
             self.next_beat = now + HEARTBEAT_INTERVAL;
         }
         let chunk = vec![7; 64 << 10];
-        // Until the stream has as much under way as it may, 1 MiB.
+        // Fill the stream's window of 1 MiB.
         while connection
             .send_stream(flood)
             .write(&chunk)
@@ -336,7 +334,7 @@ impl Traffic {
     }
 }
 
-/// The floor as it would be if it never gave way.
+/// Builds a controller whose floor is never lowered.
 struct FixedFloorFactory;
 
 impl ControllerFactory for FixedFloorFactory {

@@ -1,9 +1,10 @@
-//! Calls peers: one task per address, for ever.
+//! Dials peers, with one long-lived task per address.
 //!
-//! A task connects, says hello ([`super::hello`]), runs the link ([`super::link`]) until it breaks, and calls again: at
-//! once after a working link or when the peer itself has called, otherwise after a pause that doubles from 50 ms to 500
-//! ms, so that a peer's return is noticed within a second. When a node has several addresses, only one task at a time
-//! says hello to it; the others wait until its link is gone.
+//! A task connects, exchanges the hello ([`super::hello`]), and runs the link ([`super::link`])
+//! until it breaks. It redials immediately after a stable link or an incoming connection from the
+//! peer. Otherwise it backs off from 50 ms to 500 ms, so a returning peer is noticed within a
+//! second. If a node has several addresses, only one task at a time sends it a hello; the others
+//! wait until that link is gone.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,14 +28,15 @@ const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Pause after a refusal that only an operator can resolve.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
-/// So long a new node looks for a peer that takes it before a refusal for its version ends it.
+/// How long a new node keeps looking for a peer that accepts it before a permanent refusal is
+/// fatal.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
-/// A link that lasted this long counts as working. After a shorter one the next call waits.
+/// After a link that lasted less than this, the next attempt backs off.
 const STABLE_LINK_AGE: Duration = Duration::from_secs(1);
-/// How often this node's own address is called again: another node may have it by then.
+/// How often this node's own address is redialed, in case another node has taken it over.
 const OWN_ADDRESS_PAUSE: Duration = Duration::from_secs(30);
 
-/// Calls each of these addresses from now on.
+/// Spawns a dialer for each address received.
 pub(super) async fn dial_loop(
     shared: Arc<NetworkState>,
     mut addresses: mpsc::Receiver<SocketAddr>,
@@ -57,8 +59,7 @@ pub(super) async fn dial_loop(
     }
 }
 
-/// The right to say hello to a node: one task at a time has it, until the link that results from it
-/// ends.
+/// The exclusive right to send a hello to a node. It is held until the resulting link ends.
 struct HelloPermit {
     shared: Arc<NetworkState>,
     node: NodeName,
@@ -70,7 +71,6 @@ impl Drop for HelloPermit {
     }
 }
 
-/// Calls one address.
 struct Dialer {
     shared: Arc<NetworkState>,
     address: SocketAddr,
@@ -78,9 +78,9 @@ struct Dialer {
     refused_since: Option<Instant>,
     /// When the last link or answer from this address ended.
     heard_at: Instant,
-    /// The last logged problem, so that it is not repeated with every call.
+    /// The last logged problem, so that it is not repeated for every attempt.
     last_problem: Option<String>,
-    /// Notified when a peer at this address has called.
+    /// Notified when a peer at this address connects to this node.
     wake: Arc<Notify>,
 }
 
@@ -114,7 +114,8 @@ impl Dialer {
             }
             let after = self.shared.config.forget_after;
             let now = clock::instant();
-            // Before the engine forgets the member, so that a seed is missed without a gap (rule 38).
+            // Mark the seed as silent before the engine forgets the member, so that it is counted
+            // as absent throughout (rule 38).
             if now.duration_since(self.heard_at) > self.shared.config.gossip.forget_after / 2 {
                 self.shared.registry().mark_silent(self.address);
             }
@@ -134,7 +135,7 @@ impl Dialer {
         self.last_problem = None;
     }
 
-    /// Logs, counts, and waits before the next call.
+    /// Logs and counts a failed attempt, then waits before the next one.
     async fn on_failure(&mut self, failure: DialError) {
         let pause = match failure {
             DialError::Unreachable => {
@@ -167,13 +168,13 @@ impl Dialer {
                 }
                 self.wait_while_linked(&node).await;
                 self.backoff = MIN_BACKOFF;
-                // The other end calls at once when it can.
+                // The other end dials as soon as it can.
                 MIN_BACKOFF
             }
             DialError::Banned => {
                 self.shared.metrics.record_rejection("hello");
                 self.log_problem("is banned here".to_owned());
-                // Nobody waits for a banned seed.
+                // Startup does not wait for a banned seed.
                 self.shared.registry().mark_responded(self.address);
                 REFUSED_PAUSE
             }
@@ -187,7 +188,6 @@ impl Dialer {
         self.pause(pause).await;
     }
 
-    /// Waits until there is a link to this node.
     async fn wait_until_linked(&self, node: &NodeName) {
         let mut changes = self.shared.registry().watch_links();
         // Not `wait_for`: it would take the registry's lock while it holds its own, and the code that
@@ -200,7 +200,7 @@ impl Dialer {
         }
     }
 
-    /// Waits while this node is linked, or another task says hello to it.
+    /// Waits while `node` is linked or another task holds its permit.
     async fn wait_while_linked(&self, node: &NodeName) {
         let mut changes = self.shared.registry().watch_links();
         let link_lost = async {
@@ -231,7 +231,7 @@ impl Dialer {
         pause
     }
 
-    /// A node is there, so this one must not start a cluster beside it (rule 40).
+    /// A refusal proves that a node exists, so this one must not start a second cluster (rule 40).
     fn record_refusal(&mut self, reason: String) {
         self.shared
             .registry()
@@ -250,9 +250,9 @@ impl Dialer {
 
     async fn on_refused(&mut self, refusal: HelloRefusal) -> Duration {
         if refusal == HelloRefusal::SelfConnection {
-            // This is this node's own address under another name, which does not count as an answer. Nor
-            // does any other refusal: the process there belongs to a cluster, and this node must not found
-            // that cluster again.
+            // The address is an alias of this node, which does not count as a seed's response.
+            // Neither does any other refusal: that process belongs to a cluster, which this node
+            // must not create a second time.
             self.shared.registry().mark_own(self.address);
             return OWN_ADDRESS_PAUSE;
         }
@@ -263,7 +263,7 @@ impl Dialer {
         self.record_refusal(format!("hello refused: {refusal}"));
         match refusal {
             HelloRefusal::NoCommonKey => {
-                // When two nodes without a common key start at the same moment, only one of them ends.
+                // If two nodes without a common key start at the same time, only one of them exits.
                 let is_first = self.shared.advertise() < self.address;
                 let grace = if is_first {
                     4 * REFUSAL_GRACE
@@ -289,11 +289,10 @@ impl Dialer {
         }
     }
 
-    /// Refused for its version.
     async fn on_version_mismatch(&mut self, own: VersionRange, other: VersionRange) -> Duration {
         let reason = FatalNetworkError::NoCommonVersion { own, other };
         self.record_refusal(format!("hello refused: {reason}"));
-        // When two such nodes start at the same moment, only the older one ends.
+        // If two such nodes start at the same time, only the older release exits.
         let grace = if own.max < other.min {
             REFUSAL_GRACE
         } else {
@@ -302,8 +301,9 @@ impl Dialer {
         self.on_permanent_refusal(reason, grace).await
     }
 
-    /// Refused for something that lasts. Alone, this node would found an empty cluster beside the one that its users are signed
-    /// in to. A node that has tickets or another peer continues: from its view, the other one is the stranger.
+    /// Makes a new node without links exit, since it would otherwise start an empty cluster next to
+    /// the one that holds the sessions. A node that has served or has another peer keeps running,
+    /// and assumes that the other side is misconfigured.
     async fn on_permanent_refusal(
         &mut self,
         reason: FatalNetworkError,
@@ -334,7 +334,7 @@ impl Dialer {
 
     async fn attempt(&self) -> Result<(EstablishedLink, Option<HelloPermit>), DialError> {
         let established = async {
-            // A call that came before this one began does not count.
+            // Discard a wakeup from before this attempt.
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
@@ -346,7 +346,7 @@ impl Dialer {
                 () = self.wake.notified() => return Err(DialError::Interrupted),
             };
             let node = dialed.node(&self.shared.cluster);
-            // Its answer must not count: it could stop this node by calling it banned.
+            // Do not listen to a banned node: it could stop this one by refusing it as banned.
             let banned = |node: &NodeName| dialed.is_banned(&self.shared, node);
             if node.as_ref().is_some_and(banned) {
                 return Err(DialError::Banned);

@@ -1,8 +1,7 @@
-//! What the network takes from its machine, so that a simulation can replace it.
+//! The system interfaces that the network uses, so that a simulation can replace them.
 //!
-//! Everything above is the same under simulation: QUIC, TLS, gossip, lanes, engine. Time is missing
-//! here because the driver reads only the runtime's clock (`clock.rs`), and randomness because the same
-//! file takes it from the operating system.
+//! QUIC, TLS, gossip, lanes and the engine run unchanged under simulation. Time and randomness are
+//! not here, because the driver gets both through `clock.rs`.
 
 use std::fmt;
 use std::io;
@@ -57,7 +56,7 @@ fn advice(bytes: usize) -> Option<String> {
 }
 
 impl Default for NetworkEnvironment {
-    /// This machine.
+    /// Returns the real system's interfaces.
     fn default() -> Self {
         let receive_buffer = Arc::new(AtomicUsize::new(0));
         Self {
@@ -75,7 +74,7 @@ impl fmt::Debug for NetworkEnvironment {
     }
 }
 
-/// The socket is kept, so that the port stays this node's even when the network on it has ended.
+/// Keeps the socket open, so that the node holds on to its port while the network restarts.
 fn bind_udp(receive_buffer: Arc<AtomicUsize>) -> BindFn {
     let cached: Mutex<Option<UdpSocket>> = Mutex::default();
     Arc::new(move |listen| {

@@ -1,5 +1,5 @@
-//! The only loop: takes inputs in and sends outputs out, in a fixed order, with a limited amount of
-//! work per turn.
+//! The event loop: feeds inputs to the engine and dispatches its outputs, in a fixed order and with
+//! bounded work per turn.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::pin;
@@ -22,24 +22,21 @@ use crate::engine::{
     ServingState,
 };
 
-/// Most inputs per turn before outputs are sent, so that a flood of one kind cannot starve the
-/// rest.
+/// Keeps a flood of one kind of input from starving the others.
 const MAX_INPUTS_PER_TURN: usize = 256;
 
-/// Most ticket entries per turn before outputs are sent. The peer that fills this node prepares the
-/// next entries while this node takes in the last ones, if it is asked for them early.
+/// Flushing after this many entries sends the next shard requests early, so a donor prepares
+/// entries while this node applies earlier ones.
 const MAX_ENTRIES_PER_TURN: usize = 1_024;
 
-/// How long a turn may go on taking in what arrives meanwhile, in microseconds, before it sends what has
-/// gathered for the peers.
+/// How long a turn keeps accepting new inputs before it flushes, in microseconds.
 const COALESCE_WINDOW: u64 = 200;
 
-/// Shortest pause between two turns that send while many tickets are under way, in microseconds. The
-/// runtime's timers count whole milliseconds, so the pause is 1 to 2 ms.
+/// The minimum interval between flushes under load, in microseconds. The runtime's timers have
+/// millisecond resolution, so the actual pause is 1 to 2 ms.
 const MIN_SEND_INTERVAL: u64 = 1_000;
 
-/// From this many tickets under way on this node, turns pause. Fewer gain nothing from waiting for
-/// each other.
+/// Pacing starts at this many tickets in flight. Fewer gain nothing from batching.
 const PACING_THRESHOLD: usize = 4;
 
 /// Longest sleep in microseconds, so that a stopped clock source cannot stall the loop for ever.
@@ -53,15 +50,13 @@ struct EventLoop<'a, T> {
     waiting: HashMap<u64, oneshot::Sender<Reply>>,
     next_job: u64,
     tags: NodeTagCache,
-    /// What the engine has put out in this turn besides answers.
+    /// This turn's outputs other than replies, held until the flush.
     deferred: VecDeque<Output>,
     /// When something was last sent, monotonic microseconds.
     sent_at: Micros,
-    /// Whether another node waits for something that this turn answers.
+    /// Whether a request at another node waits for an acknowledgment from this turn.
     urgent: bool,
-    /// What the peers were last told of this node's time.
     published_clock: Option<HostClock>,
-    /// The engine has to start again.
     must_restart: bool,
 }
 
@@ -129,10 +124,11 @@ fn count_entries(event: &NetEvent) -> usize {
     entries.sum()
 }
 
-/// How long to wait before sending what has gathered for the other nodes, if at all: a little, if something was
-/// sent just now (`since`) and many tickets are under way. The messages of those tickets then leave together, and
-/// their answers wake this node once. There is no pause while a session or a logout waits for an answer at another
-/// node (`hurried`) or here, nor while this node drains: the engine then reports no ticket under way.
+/// Returns how long to delay the flush, if the last one was recent and many tickets are in flight.
+/// Their messages then leave together, and the responses wake this node once.
+///
+/// There is no delay while a login or logout waits at another node (`urgent`). While one waits
+/// here, or the node is draining, the engine reports no tickets in flight.
 fn pacing_delay(urgent: bool, since_send: Micros, in_flight: usize) -> Option<Duration> {
     let wait = MIN_SEND_INTERVAL
         .checked_sub(since_send)
@@ -148,8 +144,8 @@ fn is_awaited(entries: &[Entry]) -> bool {
 }
 
 impl EngineInbox {
-    /// Runs until every handle or the transport is gone, or the engine has to start again; returns whether
-    /// it has to.
+    /// Runs until all handles or the transport are gone, or the engine must restart. Returns true
+    /// in the last case.
     pub(super) async fn serve<T: Transport>(
         &mut self,
         engine: Engine,
@@ -175,8 +171,7 @@ impl EngineInbox {
 }
 
 impl<T: Transport> EventLoop<'_, T> {
-    /// Runs until every handle is gone, the transport fails, or the engine has to start again; returns whether it
-    /// has to.
+    /// Runs the loop, and returns whether the engine must restart.
     async fn run(mut self) -> bool {
         let mut notes = self.inbox.shared.board.peer_notes();
         notes.mark_changed();
@@ -211,7 +206,7 @@ impl<T: Transport> EventLoop<'_, T> {
              self.input(Input::Tick);
             }
                         }
-            // However much the network delivers, requests and new keys have their turn.
+            // Keep network traffic from starving requests and key updates.
             if let Ok(job) = self.inbox.jobs.try_recv() {
                 self.handle_jobs(job);
             }
@@ -226,7 +221,7 @@ impl<T: Transport> EventLoop<'_, T> {
         self.must_restart
     }
 
-    /// Answers, and pauses briefly where [`rest`] says so.
+    /// Sends the replies and pauses briefly if [`pacing_delay`] calls for it.
     async fn pace(&mut self) {
         let since = self.engine.last_input_at().saturating_sub(self.sent_at);
         if let Some(pause) = pacing_delay(self.urgent, since, self.engine.tickets_in_flight()) {
@@ -235,9 +230,9 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
-    /// Answers, and takes in what arrives meanwhile, until nothing more does: sealing, signing and system
-    /// calls cost nearly as much for a batch of one delta as for one of fifty, and a client that gets an
-    /// answer often asks again at once.
+    /// Sends replies and handles new inputs until none are left or the window ends. Sealing,
+    /// signing and system calls cost nearly as much for one delta as for fifty, and a client often
+    /// sends its next request right after a reply.
     async fn coalesce(&mut self) {
         let mut deadline = None;
         loop {
@@ -258,9 +253,9 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
-    /// Sends the answers; everything else waits for the end of the turn. A client may therefore get
-    /// its answer before the peers learn of an event of the same turn. This does no harm, because
-    /// nothing reads the two together.
+    /// Sends the replies, and defers other outputs to the end of the turn. A client may thus get
+    /// its reply before an event of the same turn reaches the peers, which is harmless because
+    /// nothing observes both.
     fn send_replies(&mut self) {
         self.publish_state();
         while let Some(output) = self.engine.poll_without_flush() {
@@ -273,7 +268,7 @@ impl<T: Transport> EventLoop<'_, T> {
 
     fn reply(&mut self, job: u64, reply: Reply) {
         if let Some(reply_tx) = self.waiting.remove(&job) {
-            // The request may have been cancelled; the engine's work still counts.
+            // The request may have been canceled. Its effect on the engine remains.
             reply_tx.send(reply).ok();
         }
     }
@@ -313,8 +308,8 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
-    /// Says why the process must exit. The first reason stays; the network, which keeps trying,
-    /// repeats it with every refusal.
+    /// Records why the process must exit. Only the first reason is kept, since the network reports
+    /// it again with every retry.
     fn report_fatal(&self, why: String) {
         self.inbox.progress.send_if_modified(|progress| {
             let first = progress.fatal.is_none();
@@ -354,7 +349,7 @@ impl<T: Transport> EventLoop<'_, T> {
     }
 
     fn handle_jobs(&mut self, first: Job) {
-        // A request that begins after a change of settings follows them.
+        // A request that starts after a settings change must see the new settings.
         self.apply_tuning();
         self.handle_job(first);
         for _ in 1..MAX_INPUTS_PER_TURN {
@@ -397,8 +392,8 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
-    /// Publishes the state before answers and events are sent: a task that waits for one of them
-    /// reads it here.
+    /// Must run before replies and events are sent, because the tasks that they wake read this
+    /// state.
     fn publish_state(&mut self) {
         let before = self.inbox.shared.serving_state.get();
         let state = ServingState {
@@ -686,7 +681,7 @@ mod tests {
             let published = progress.wait_for(|progress| progress.fatal.is_some());
             let first = published.await.unwrap().fatal.clone();
             network.send(NetEvent::Fatal("again".into())).await.unwrap();
-            // The loop ends when it has taken in everything.
+            // The loop ends once it has drained the channel.
             drop(network);
             first
         };

@@ -22,7 +22,7 @@ pub(super) async fn read_frame(
     Ok(frame.map(|(_, payload)| payload))
 }
 
-/// The next frame that may follow a question or a probe, with its kind.
+/// Reads the next frame, which must be a probe or a query.
 pub(super) async fn read_probe_or_query(
     stream: &mut RecvStream,
 ) -> Result<Option<(FrameKind, Vec<u8>)>, FrameReadError> {
@@ -56,7 +56,7 @@ async fn read_checked(
     Ok(Some((found, payload)))
 }
 
-/// Fills the buffer as far as the stream has data; returns how far that was.
+/// Reads until the buffer is full or the stream ends, and returns the number of bytes read.
 async fn read_full(stream: &mut RecvStream, buffer: &mut [u8]) -> Result<usize, quinn::ReadError> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {

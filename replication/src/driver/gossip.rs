@@ -1,8 +1,8 @@
-//! Finds out who is a member: runs the gossip library over our own authenticated links.
+//! Runs the gossip library (chitchat) over the authenticated links to discover members.
 //!
-//! [`super::gossip_transport`] carries its messages, and [`super::members`] evaluates what it finds. Promises: a node that stops
-//! answering is found dead within two seconds; a library that panics is started again. "Alive" can come from a third node and
-//! says nothing about this node's own link.
+//! [`super::gossip_transport`] carries its messages, and [`super::members`] processes its results.
+//! A node that stops responding is declared dead within two seconds. The library is restarted if it
+//! panics. Liveness may be relayed by a third node, so it says nothing about this node's own link.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::engine::UpgradeState;
 
 /// Addresses waiting for a first gossip message.
 pub(super) const MAX_GOSSIP_TARGETS: usize = 64;
-/// How long the library remembers a dead process; for half of that time it tells other nodes about it. Each start of
-/// a node counts as a process of its own, and all of them must fit into one message however often a node starts. The
-/// list of members is kept by this program, not by the library.
+/// How long the library remembers a dead process. It gossips about it for half that time. Each
+/// start of a node is a separate process, and all of them must fit into one message even during a
+/// crash loop. Castor keeps its own member list.
 const DEAD_NODE_GRACE: Duration = Duration::from_secs(60);
 /// Heartbeat intervals that the failure detector averages over.
 const SAMPLES: usize = 1_000;
@@ -56,16 +56,16 @@ pub(super) async fn run(
             shared.metrics.record_restart("gossip");
             tokio::time::sleep(pause).await;
         }
-        // To the library, a process that has forgotten what it published is a new process.
+        // The restarted library has lost its published state, so it must appear as a new process.
         shared.gossip_version.store(0, Ordering::Relaxed);
         shared.generation.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// One run of the library: until the network stops, or this node's address changes.
+/// Runs the library until the network stops or this node's address changes.
 ///
 /// # Errors
-/// Why it ended earlier.
+/// The library ended for another reason.
 async fn run_once(
     shared: &NetworkState,
     transport: &GossipTransport,
@@ -114,7 +114,7 @@ fn chitchat_config(shared: &NetworkState) -> ChitchatConfig {
         cluster_id: shared.cluster.clone(),
         gossip_interval: settings.interval,
         listen_addr: shared.advertise(),
-        // The dialling tasks call the seeds, and each link that comes up triggers a gossip message.
+        // The dialers connect to the seeds, and each new link triggers a gossip message.
         seed_nodes: Vec::new(),
         failure_detector_config: failure_detector(settings),
         marked_for_deletion_grace_period: settings.forget_after,
@@ -133,7 +133,7 @@ fn failure_detector(settings: &GossipSettings) -> FailureDetectorConfig {
     }
 }
 
-/// Publishes what changes about this node.
+/// Publishes changes of this node's phase, clock, upgrade state and notes.
 async fn publish(shared: &NetworkState, handle: &ChitchatHandle) {
     let (mut phases, mut clocks) = (shared.phase.subscribe(), shared.clock.subscribe());
     let mut upgrades = shared.upgrade.subscribe();
@@ -195,8 +195,8 @@ mod tests {
         spawn_chitchat(config, initial_keys, net).await.unwrap()
     }
 
-    /// When the library remembered dead processes for a day, 768 starts of one node stopped both others: all
-    /// the names were in one message.
+    /// All remembered processes go into one message. With a grace period of a day, 768 starts of
+    /// one node would stop both others.
     #[tokio::test(start_paused = true)]
     async fn crash_looping_node_does_not_accumulate() {
         let net = ChannelTransport::default();

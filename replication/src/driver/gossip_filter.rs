@@ -1,10 +1,11 @@
-//! Decides which processes the gossip library learns of.
+//! Limits the number of processes that the gossip library tracks.
 //!
-//! The library remembers each process that any message names for as long as it remembers dead ones, and lists all of them
-//! in each of its own messages. When they do not fit, it panics. A node of an earlier release names every process that it
-//! has seen die within a day. Promises: while few processes are known, each new one is let in at once; when many are
-//! known, only those that are alive, as a rising heartbeat proves; and never more than fit into a message with space to
-//! spare.
+//! The library remembers every process that any message names, and lists them all in its own
+//! messages. It panics if they do not fit. Nodes of earlier releases name every process that died
+//! within the last day.
+//!
+//! While few processes are known, new ones are admitted immediately. Beyond that, a process must
+//! first show a rising heartbeat. The total always fits into a message with room to spare.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,12 +13,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Up to this number every process is let in.
 const ADMIT_ALL_BELOW: usize = 64;
-/// Most processes that the library knows: at 85 bytes each, with the longest names, they fill two thirds of a
-/// message.
+/// At 85 bytes each, with the longest names, this many processes fill two thirds of a message.
 pub(super) const MAX_ADMITTED: usize = 500;
-/// Most processes that this filter keeps notes of.
 const MAX_TRACKED: usize = 4_096;
 /// This filter forgets a silent process later than the library does.
 const MAX_SILENCE: Duration = Duration::from_secs(90);
@@ -36,7 +34,6 @@ struct TrackedProcess {
 pub(super) struct ProcessFilter {
     tracked: HashMap<GossipId, TrackedProcess>,
     admitted: usize,
-    /// When the silent ones were last dropped.
     pruned_at: Option<Instant>,
 }
 
@@ -57,7 +54,7 @@ impl ProcessFilter {
             .count();
     }
 
-    /// Whether the library may hear of this process.
+    /// Returns whether this process may be passed to the library.
     pub(super) fn admit(&mut self, id: GossipId, heartbeat: u64, now: Instant) -> bool {
         let has_capacity = self.admitted < MAX_ADMITTED;
         let Some(process) = self.tracked.get_mut(&id) else {

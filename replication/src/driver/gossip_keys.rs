@@ -1,5 +1,5 @@
-//! What a node publishes about itself by gossip: the keys, and how their values are written. They stay within what the gossip
-//! library can carry.
+//! The keys that a node publishes about itself by gossip, the formats of their values, and the
+//! limits on both.
 
 use castor_proto::limits;
 use castor_proto::message::Phase;
@@ -13,10 +13,9 @@ pub(super) const KEY_INCARNATION: &str = "incarnation";
 pub(super) const KEY_PHASE: &str = "phase";
 pub(super) const KEY_WIRE: &str = "wire";
 pub(super) const KEY_ZONE: &str = "zone";
-/// Four numbers of milliseconds: when ticket time began, the host's clock minus ticket time, when dates were last chosen,
-/// and how far they are ahead of ticket time.
+/// Four values in milliseconds: the start of ticket time, the host's clock minus ticket time, when
+/// the wall offset was chosen, and that offset.
 pub(super) const KEY_CLOCK: &str = "clock";
-/// How far the cluster's upgrade has come.
 pub(super) const KEY_UPGRADE: &str = "upgrade";
 
 /// A key or value that gossip cannot carry.
@@ -24,7 +23,7 @@ pub(super) const KEY_UPGRADE: &str = "upgrade";
 #[error("gossip keys are 1 to 64 characters a-z, 0-9, _ . and -; values have at most 1 KiB")]
 pub struct GossipKeyValueError;
 
-/// Whether gossip can carry this pair. Checked for what is published and for what arrives.
+/// Validates a pair, both before publishing and on receipt.
 pub(super) fn validate(key: &str, value: &str) -> Result<(), GossipKeyValueError> {
     let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"_.-".contains(&b);
     let is_valid = (1..=MAX_KEY_LEN).contains(&key.len())
@@ -70,8 +69,8 @@ pub(super) fn parse_clock(text: &str) -> Option<HostClock> {
     })
 }
 
-/// Contains the wire version that it refers to: what a later release publishes about its own upgrade says nothing
-/// about this one's.
+/// Includes the wire version, so that a later release's upgrade state is not mistaken for this
+/// one's.
 pub(super) fn format_upgrade(upgrade: UpgradeState) -> String {
     format!("{} {CURRENT}", upgrade.as_str())
 }

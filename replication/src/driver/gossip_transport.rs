@@ -1,9 +1,9 @@
-//! Carries the gossip library's messages over links.
+//! The transport that carries chitchat's gossip messages over links.
 //!
-//! The library's own transport is plain UDP without authentication. Here each message is one
-//! unidirectional stream on a link that a hello has opened, so a stranger's bytes never reach the
-//! library's decoder. Promises: queues have a limit and drop what exceeds it (gossip repeats itself);
-//! a slow peer never delays a heartbeat to another; no message from a peer can stop the library.
+//! Chitchat's own transport is unauthenticated UDP. Here each message is one unidirectional stream
+//! on an authenticated link, so no untrusted bytes reach its decoder. Queues are bounded and drop
+//! excess messages, which gossip repeats anyway. A slow peer never delays a heartbeat to another,
+//! and no peer's message can stop the library.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::frames::{FrameReadError, read_frame};
 use super::gossip_wire::{self, LocalProcess};
 use super::shared::{NetworkState, ReceivedGossip};
 
-/// Announces the kind of a unidirectional stream that is not a lane.
+/// The first byte of a gossip stream, which distinguishes it from a lane.
 pub(super) const STREAM_GOSSIP: u8 = 255;
 /// Received messages waiting for the library.
 pub(super) const MAX_QUEUED_MESSAGES: usize = 256;
@@ -33,8 +33,7 @@ pub(super) const MAX_QUEUED_MESSAGES: usize = 256;
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Carries the library's messages over links. Received messages outlive the library: after a restart it continues
-/// with them.
+/// The queue of received messages survives a restart of the library.
 #[derive(Clone)]
 pub(super) struct GossipTransport {
     shared: Arc<NetworkState>,
@@ -88,7 +87,7 @@ impl Socket for GossipTransport {
     }
 }
 
-/// Sends what the library has for one peer, a stream for each message.
+/// Sends the queued messages to one peer, each on its own stream.
 pub(super) async fn send_loop(connection: Connection, mut queue: mpsc::Receiver<Vec<u8>>) {
     while let Some(message) = queue.recv().await {
         let Ok(frame) = frame::encode(FrameKind::Gossip, &message) else {
@@ -96,13 +95,13 @@ pub(super) async fn send_loop(connection: Connection, mut queue: mpsc::Receiver<
         };
         let sent = async {
             let mut stream = connection.open_uni().await.ok()?;
-            // Refused only when the stream has ended.
+            // Fails only if the stream is closed.
             let _ = stream.set_priority(3);
             if timeout(SEND_TIMEOUT, write_one(&mut stream, &frame))
                 .await
                 .is_err()
             {
-                // Dropping the stream would end it properly, as if this were the whole message.
+                // Dropping the stream would finish it cleanly, as if the message were complete.
                 let _ = stream.reset(VarInt::from_u32(0));
             }
             Some(())

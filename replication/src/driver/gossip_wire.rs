@@ -1,22 +1,21 @@
-//! Checks a gossip message before the library decodes it and acts on it.
+//! Validates a gossip message before the library decodes it and acts on it.
 //!
-//! The library trusts its peers: 65 KB from the network may unpack to gigabytes, a version that goes
-//! backwards trips an assertion in its task, and it accepts a newer change of this process's own entry.
-//! So the message is first walked here, in place and without building anything. Promises: a message that
-//! passes unpacks to at most [`MAX_CONTENT_BYTES`] bytes, has only what our own nodes publish, and tells this
-//! process nothing new about itself. The layout is that of the library (0.11); decision 0002 says why its
-//! version is pinned.
+//! The library trusts its peers: 65 KB may decompress to gigabytes, a decreasing version fails an
+//! assertion in its task, and it accepts updates to this process's own entry. The message is
+//! therefore scanned here first. A valid message decompresses to at most [`MAX_CONTENT_BYTES`],
+//! contains only what Castor nodes publish, and has nothing new about this process. The layout is
+//! that of chitchat 0.11; decision 0002 explains why the version is pinned.
 //!
-//! An honest peer does repeat to a process what that process has published. It answers a digest with everything
-//! that is newer than the digest. Each message is a stream of its own, so a digest from before a change may
-//! arrive after the news of that change, which took another stream or came through a third node. After a pause,
-//! when all waiting messages arrive at once, this is likely. Such a repetition ends at a version that this
-//! process has reached: the library skips it and takes in the rest of the message, and the link stays. But no
-//! node can have learnt of a version, a collection or a start that this process has never reached, or of this
-//! process at another address, and no digest from this process asks for one. Then either the peer lies, or the
-//! memory of this process went back (rule 1). The library would accept the change, so the message is refused and
-//! the link is closed. Only versions decide: an earlier process of this node has another start time and is
-//! another process, and heartbeats travel in digests, where the library ignores the own entry.
+//! An honest peer can echo a process's own state, because it responds to a digest with everything
+//! newer. Each message has its own stream, so an old digest may arrive after a later change,
+//! especially after a pause. Such an echo ends at a version that this process has reached. The
+//! library skips it, and the link stays up.
+//!
+//! No peer can know a version, garbage collection version or start version that this process has
+//! never reached, or know this process at another address. Either the peer is lying or this
+//! process's state was rolled back (rule 1). The library would accept the update, so the message is
+//! rejected and the link is closed. Only versions need checking: an earlier process of this node
+//! has a different start time, and the library ignores its own heartbeat in digests.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -30,14 +29,14 @@ use chitchat::{ChitchatMessage, Deserializable};
 use super::gossip_filter::ProcessFilter;
 use super::{clock, gossip_keys};
 
-/// Most bytes that the changes in one message unpack to (1 MiB): the states of some thousand
-/// processes, many times what fits into a message without compression.
+/// The limit on a message's decompressed deltas (1 MiB). It fits the states of a few thousand
+/// processes, many times more than an uncompressed message can hold.
 pub const MAX_CONTENT_BYTES: usize = 1 << 20;
-/// Most bytes that one compressed block unpacks to: the library's own limit.
+/// The library's own limit on a decompressed block.
 const MAX_BLOCK_BYTES: usize = u16::MAX as usize;
 
 const HEADER: [u8; 3] = [0x53, 0xb0, 0];
-/// Where a digest has the number of processes that it names: after header and kind.
+/// The position of a digest's process count, after the header and the message kind.
 const DIGEST_COUNT_FIELD: Range<usize> = 4..6;
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
@@ -52,23 +51,22 @@ const NODE: u8 = 0;
 const KEY_VALUE: u8 = 1;
 const MAX_VERSION: u8 = 2;
 
-/// This process as gossip knows it, and the newest version that it has published: a peer may not
-/// speak for it.
+/// This process's gossip identity and latest version, beyond which no peer may report its state.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalProcess<'a> {
     /// Node name.
     pub node: &'a str,
     /// Start time.
     pub generation: u64,
-    /// The address at which it says it can be reached.
+    /// The advertised address.
     pub address: SocketAddr,
-    /// The newest version of what it has published.
+    /// The latest version that it has published.
     pub max_version: u64,
 }
 
 impl LocalProcess<'_> {
-    /// The newest version that another node can have learnt of a process; `None` when that process
-    /// never existed.
+    /// Returns the highest version that a peer may report for `process`, or `None` if that process
+    /// cannot exist.
     fn max_version_of(&self, process: &GossipProcess<'_>) -> Option<u64> {
         if (process.name, process.generation) != (self.node, self.generation) {
             return Some(MAX_SEQUENCE);
@@ -91,9 +89,9 @@ pub fn decode(bytes: &[u8], local: LocalProcess<'_>) -> Option<ChitchatMessage> 
     decode_filtered(bytes, local, &mut ProcessFilter::default())
 }
 
-/// The same, for a library that already knows some of the processes that peers name.
+/// Like `decode`, but removes the processes that `filter` does not admit.
 ///
-/// The library's decoder contains assertions; they must not end the process.
+/// Panics from assertions in the library's decoder are caught.
 pub(super) fn decode_filtered(
     bytes: &[u8],
     local: LocalProcess<'_>,
@@ -113,7 +111,7 @@ pub(super) fn decode_filtered(
     decoded.ok().flatten()
 }
 
-/// The message without these processes of its digest.
+/// Removes these byte ranges from the message's digest, and adjusts its count.
 fn remove_processes<'a>(bytes: &'a [u8], rejected: &[Range<usize>]) -> Option<Cow<'a, [u8]>> {
     if rejected.is_empty() {
         return Some(Cow::Borrowed(bytes));
@@ -131,13 +129,13 @@ fn remove_processes<'a>(bytes: &'a [u8], rejected: &[Range<usize>]) -> Option<Co
     Some(Cow::Owned(output))
 }
 
-/// Takes a message apart; every step returns `None` at the first thing that is wrong.
+/// Scans a message. Each method returns `None` at the first error.
 struct MessageValidator<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> MessageValidator<'a> {
-    /// The positions of the processes in the message that are not let in.
+    /// Validates the message, and returns the byte ranges of the processes that are not admitted.
     fn message(
         mut self,
         local: LocalProcess<'_>,
@@ -185,8 +183,7 @@ impl<'a> MessageValidator<'a> {
     fn delta(&mut self, local: LocalProcess<'_>) -> Option<()> {
         let content = self.unpack()?;
         let mut reader = MessageValidator { rest: &content };
-        // For the process that the message describes at this point: the newest version so far, and the
-        // newest that is possible.
+        // The highest version seen so far for the current process, and the highest allowed.
         let (mut newest, mut max): (Option<u64>, u64) = (None, 0);
         while !reader.rest.is_empty() {
             match reader.u8()? {
@@ -234,7 +231,7 @@ impl<'a> MessageValidator<'a> {
                 COMPRESSED => Cow::Owned(zstd::bulk::decompress(block, MAX_BLOCK_BYTES).ok()?),
                 _ => return None,
             };
-            // An empty block says nothing and could be repeated for ever.
+            // Empty blocks could be repeated without ever reaching the limit.
             if block.is_empty() || content.len() + block.len() > MAX_CONTENT_BYTES {
                 return None;
             }
@@ -323,8 +320,7 @@ mod tests {
         node_op_with(node, generation, 8_445, [0, 0])
     }
 
-    /// The same at this port, with the collected version and the version from which the description
-    /// starts.
+    /// Like `node_op`, with a port, a garbage collection version and a start version.
     fn node_op_with(node: &str, generation: u64, port: u16, numbers: [u64; 2]) -> Vec<u8> {
         let numbers = numbers.map(u64::to_le_bytes).concat();
         let address = [&[4, 127, 0, 0, 1][..], &port.to_le_bytes()].concat();
@@ -406,7 +402,7 @@ mod tests {
             !passes(&[elsewhere, max_version_op(3)]),
             "it was never there"
         );
-        // What the message says about other processes is accepted as before.
+        // Other processes in the same message are unaffected.
         assert!(passes(&[
             local(),
             max_version_op(3),
@@ -492,7 +488,7 @@ mod tests {
             self.handle.with_chitchat(set).await;
         }
 
-        /// Everything that it publishes about itself, and the newest version of it.
+        /// Returns the process's own key-value pairs and their latest version.
         async fn published_state(&self) -> (String, u64) {
             self.handle
                 .with_chitchat(|library| {

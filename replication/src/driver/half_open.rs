@@ -1,27 +1,23 @@
-//! Limits the handshakes that are under way.
+//! Limits the number of concurrent handshakes.
 //!
-//! Promises: the total number of handshakes is limited; strangers never take the slots kept for
-//! peers, and one source of strangers never takes more than a few, so that a stranger who stalls
-//! keeps nobody else out. A source is an IPv4 address or an IPv6 network of 64 bits, the smallest
-//! that a provider assigns. Not here: how long a handshake may take.
+//! Some slots are reserved for the addresses of peers, and each unknown source gets only a few, so
+//! a stalling client cannot lock others out. A source is an IPv4 address or an IPv6 /64, the
+//! smallest network that a provider assigns. The caller limits the duration of a handshake.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Handshakes and hellos under way at one moment.
+/// The maximum number of connections in the handshake or the hello.
 const MAX_HALF_OPEN: usize = 64;
-/// Slots that only peers may take.
 const RESERVED_FOR_PEERS: usize = 16;
-/// Slots that one source of strangers may take.
+/// The maximum number of slots per unknown source.
 const MAX_PER_SOURCE: usize = 4;
-/// From this many handshakes on, a caller has to prove its address first.
+/// From this many handshakes on, a client must first validate its address with a QUIC retry.
 const RETRY_THRESHOLD: usize = 16;
-/// The same for the handshakes of one source: with a forged address, an attacker cannot use up more
-/// of its owner's slots.
+/// The same threshold per source, so that a spoofed address cannot use up its owner's slots.
 const RETRY_THRESHOLD_PER_SOURCE: usize = 2;
 
-/// The handshakes under way.
 #[derive(Clone, Default)]
 pub(super) struct HandshakeLimiter(Arc<Mutex<SlotCounts>>);
 
@@ -32,17 +28,17 @@ struct SlotCounts {
     sources: HashMap<IpAddr, usize>,
 }
 
-/// One handshake under way; ends when dropped.
+/// The slot of one handshake, released on drop.
 pub(super) struct HandshakeSlot {
     limiter: HandshakeLimiter,
-    /// Where a stranger calls from; `None` for a peer.
+    /// The source of an unknown client, or `None` for a peer.
     source: Option<IpAddr>,
-    /// Whether the caller must prove its address before this node does anything for it.
+    /// Whether the client must validate its address before the handshake starts.
     pub(super) needs_validation: bool,
 }
 
 impl HandshakeLimiter {
-    /// Takes a slot; `None` when there is none for this caller. `known`: the address is a peer's.
+    /// Takes a slot, or returns `None` if none is available to this client.
     pub(super) fn admit(&self, from: SocketAddr, is_peer: bool) -> Option<HandshakeSlot> {
         let source = (!is_peer).then(|| source(from.ip()));
         let mut slots = self.lock();

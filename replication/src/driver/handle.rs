@@ -1,8 +1,8 @@
-//! The interface that requests use for replication: cheap to clone, with one method per purpose.
+//! The interface through which requests use replication.
 //!
-//! Reads go straight to the store. Everything else goes through a bounded queue to the event loop. A full
-//! queue is an error at once, except for a failed login, which waits a limited time for a place: an
-//! attacker who guesses passwords must gain nothing from keeping the node busy.
+//! Reads go straight to the store. Everything else goes through a bounded queue to the event loop,
+//! and fails immediately if the queue is full. Only the recording of a failed login waits for
+//! space, so that an attacker cannot evade throttling by keeping the node busy.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -49,16 +49,16 @@ pub enum Readiness {
 /// Why a request could not be served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicationError {
-    /// Too many requests are under way; try again or elsewhere.
+    /// The node is overloaded. Retry later or at another node.
     #[error("too many requests are under way on this node")]
     Busy,
     /// Replication has stopped; the process is about to exit.
     #[error("replication has stopped")]
     Stopped,
-    /// The event loop gave the answer to another question: a defect of this program.
+    /// The event loop sent the wrong kind of reply, which is a bug.
     #[error("replication gave the answer to another question; please report this")]
     Unexpected,
-    /// Refused, with the reason.
+    /// The engine refused to create the ticket.
     #[error(transparent)]
     Denied(#[from] CreateTicketError),
 }
@@ -71,14 +71,14 @@ pub(super) enum EngineRequest {
     Claim { id: TicketId, claim: ClaimId },
 }
 
-/// What the event loop publishes without being asked.
+/// State that handles read without going through the event loop.
 pub(super) struct PublishedState {
     pub(super) node: NodeName,
     pub(super) serving_state: AtomicServingState,
     pub(super) keyring: ArcSwap<KeyRing>,
     pub(super) max_lifetime_ms: AtomicU64,
     pub(super) board: Arc<GossipBoard>,
-    /// Whether the application lacks something that it needs for requests.
+    /// Set while the server lacks something that it needs to handle requests.
     pub(super) readiness_blocked: watch::Sender<bool>,
     /// What an operator should correct on this machine.
     pub(super) advice: OnceLock<String>,
@@ -86,7 +86,7 @@ pub(super) struct PublishedState {
     pub(super) reach_metrics: ReachabilityMetrics,
 }
 
-/// Replication, for requests.
+/// A handle to this node's replication. It is cheap to clone.
 #[derive(Clone)]
 pub struct ReplicationHandle {
     pub(super) jobs: mpsc::Sender<Job>,
@@ -101,7 +101,7 @@ pub struct ReplicationHandle {
     pub(super) tuning: watch::Sender<Option<EngineTuning>>,
 }
 
-/// Milestones in the life of the node, for code that waits for one.
+/// Lifecycle milestones that other tasks can wait for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeMilestones {
     /// The node has bootstrapped once.
@@ -112,8 +112,8 @@ pub struct NodeMilestones {
     pub fatal: Option<String>,
 }
 
-/// Sessions whose services this node has to tell: the node that took the logout died, or the
-/// session expired.
+/// Sessions whose logout requests this node must send, because the logout owner died or the session
+/// expired.
 pub mod logout_deliveries {
     use std::sync::Arc;
 
@@ -136,22 +136,22 @@ impl ReplicationHandle {
         &self.shared.node
     }
 
-    /// What an operator should correct on this machine, and how.
+    /// Returns advice for the operator on a problem with this machine, if any.
     pub fn advice(&self) -> Option<&str> {
         self.shared.advice.get().map(String::as_str)
     }
 
-    /// Ticket time (rule 10): no change of a host's clock moves the end of a ticket.
+    /// Returns the current ticket time (rule 10), which is independent of the host's clock.
     pub fn now(&self) -> WallMs {
         self.store.ticket_time(self.clock.mono())
     }
 
-    /// The date and time that users and services see for a moment of ticket time.
+    /// Converts ticket time to the wall time that users and services see.
     pub fn to_wall_time(&self, time: WallMs) -> WallMs {
         self.store.to_wall_time(time)
     }
 
-    /// The present date and time, as users and services see it.
+    /// Returns the current wall time of the cluster.
     pub fn wall_now(&self) -> WallMs {
         self.to_wall_time(self.now())
     }
@@ -172,22 +172,23 @@ impl ReplicationHandle {
         }
     }
 
-    /// Which nodes this one reaches, at most a quarter of a second ago.
+    /// Returns this node's reachability, which is at most 250 ms old.
     pub fn reachability(&self) -> Arc<Reachability> {
         self.shared.reachability.load_full()
     }
 
-    /// Keeps requests away while the application lacks something that it needs for them, although the tickets are here.
+    /// Keeps the node unready, even after the bootstrap, while the server lacks something that it
+    /// needs to handle requests.
     pub fn block_readiness(&self, blocked: bool) {
         self.shared.readiness_blocked.send_replace(blocked);
     }
 
-    /// What [`ReplicationHandle::block_readiness`] has set.
+    /// Returns the value set by [`Self::block_readiness`].
     pub fn is_readiness_blocked(&self) -> bool {
         *self.shared.readiness_blocked.borrow()
     }
 
-    /// Waits until requests may be served, at most this long; returns whether they may.
+    /// Waits up to `limit` for the node to become ready, and returns whether it is.
     pub async fn ready_within(&self, limit: Duration) -> bool {
         let mut changes = self.progress();
         let mut blocked = self.shared.readiness_blocked.subscribe();
@@ -198,22 +199,22 @@ impl ReplicationHandle {
                 .wait_for(|_| self.readiness() == Readiness::Ready)
                 .await;
         };
-        // Time may be up: the present state is the answer.
+        // After a timeout, too, the current state is the result.
         drop(tokio::time::timeout(limit, ready).await);
         self.readiness() == Readiness::Ready
     }
 
-    /// The cluster's keys as they are now.
+    /// Returns the current key ring.
     pub fn keyring(&self) -> Arc<KeyRing> {
         self.shared.keyring.load_full()
     }
 
-    /// No session lives longer than this, in milliseconds.
+    /// Returns the maximum lifetime of any session.
     pub fn max_lifetime_ms(&self) -> u64 {
         self.shared.max_lifetime_ms.load(Relaxed)
     }
 
-    /// What the nodes that are alive tell each other beside tickets, this one included.
+    /// Returns the gossiped notes of all live nodes, including this one.
     pub fn notes(&self) -> BTreeMap<NodeName, GossipNotes> {
         let mut notes = self.board().peer_notes().borrow().clone();
         notes.insert(
@@ -223,7 +224,7 @@ impl ReplicationHandle {
         notes
     }
 
-    /// What this node tells the others, beside its tickets.
+    /// Returns the board on which this node publishes its notes.
     pub fn board(&self) -> &GossipBoard {
         &self.shared.board
     }
@@ -243,13 +244,13 @@ impl ReplicationHandle {
         &self.stats
     }
 
-    /// What this node knows of a reusable ticket; never waits.
+    /// Reads a reusable ticket from the local store, without querying peers.
     pub fn find(&self, id: &TicketId) -> Option<StoredTicket> {
         self.store.find(&id.key())
     }
 
-    /// Creates a session or proxy-granting ticket; returns when every peer that must have it has
-    /// it, or after one second (rule 16).
+    /// Creates a session or proxy-granting ticket. Returns when all required peers have
+    /// acknowledged it, or after one second (rule 16).
     ///
     /// # Errors
     /// This node is not in service or is full, or the root session has ended.
@@ -277,11 +278,12 @@ impl ReplicationHandle {
         }
     }
 
-    /// Creates a session and issues its first ticket, whose ancestors are left empty, in one round; returns when both are as
-    /// widely known as [`ReplicationHandle::create`] and [`ReplicationHandle::issue`] require. The ticket may be denied while the session stays.
+    /// Creates a session and issues its first ticket in one round trip. Leave the ticket's
+    /// ancestors empty. Returns when both are replicated as for [`Self::create`] and
+    /// [`Self::issue`]. The session remains even if the ticket is denied.
     ///
     /// # Errors
-    /// As [`ReplicationHandle::create`].
+    /// As [`Self::create`].
     pub async fn log_in(
         &self,
         session: NewReusableTicket,
@@ -305,7 +307,7 @@ impl ReplicationHandle {
         self.submit_claim(EngineRequest::Claim { id, claim }).await
     }
 
-    /// Tries to use a TOTP code or another value that nobody has issued (rule 23).
+    /// Consumes a TOTP code or another one-time token (rule 23).
     pub async fn use_once(
         &self,
         token: OneTimeToken,
@@ -342,10 +344,10 @@ impl ReplicationHandle {
         }
     }
 
-    /// Takes the report of another voter.
+    /// Applies another voter's report.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn recover_votes(
         &self,
         from: NodeName,
@@ -357,21 +359,23 @@ impl ReplicationHandle {
             .map(|_| ())
     }
 
-    /// Lets this node become ready although it was refused, or has not met the expected majority (rule 40).
+    /// Lets this node become ready although it was refused or has not reached the expected majority
+    /// (rule 40).
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn start_alone(&self) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::StartAlone))
             .await
             .map(|_| ())
     }
 
-    /// Tells which refresh token follows the one with this number (rule 37). `Err` brings what happened to the grant if that one
-    /// was replaced long ago: every peer knows its end, or one second has passed.
+    /// Rotates the refresh token with the number `presented` (rule 37). If it was replaced long
+    /// ago, the grant is destroyed, and the inner `Err` is returned once all peers have
+    /// acknowledged that, or after one second.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn refresh(
         &self,
         key: TicketKey,
@@ -395,8 +399,8 @@ impl ReplicationHandle {
         }
     }
 
-    /// The body of a service or proxy ticket, used or not, if this node still has it. It is forgotten some
-    /// seconds after its end.
+    /// Returns the body of a service or proxy ticket, used or not, if this node still has it. It is
+    /// deleted a few seconds after its expiry.
     pub async fn peek(&self, id: &TicketId) -> Option<Arc<TicketBody>> {
         if !self.is_authentic(id) {
             return None;
@@ -410,12 +414,12 @@ impl ReplicationHandle {
         }
     }
 
-    /// Ends a session or proxy-granting ticket; returns when every peer knows, or after one second (rule
-    /// 15). An id that was not made with this cluster's keys is ignored and not remembered: anybody can
-    /// make up any number of them.
+    /// Destroys a session or proxy-granting ticket. Returns when all peers have acknowledged it, or
+    /// after one second (rule 15). An id that was not made with this cluster's keys gets no
+    /// tombstone, since an attacker could invent any number of them.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn destroy(
         &self,
         id: &TicketId,
@@ -480,10 +484,10 @@ impl ReplicationHandle {
         }
     }
 
-    /// Records that these services have been told of a session's end (rule 15b).
+    /// Records that logout requests were sent to these services (rule 15b).
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn record_logouts_sent(
         &self,
         key: TicketKey,
@@ -497,10 +501,10 @@ impl ReplicationHandle {
         .map(|_| ())
     }
 
-    /// Adds these services to this session; the peers learn of it a moment later.
+    /// Adds visited services to a session. The change is replicated asynchronously.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn adopt_services(
         &self,
         key: TicketKey,
@@ -514,21 +518,22 @@ impl ReplicationHandle {
         .map(|_| ())
     }
 
-    /// Records a use of a session or grant; the peers learn of it a moment later.
+    /// Records a use of a session or grant. The change is replicated asynchronously.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn touch(&self, key: TicketKey) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::Touch(key)))
             .await
             .map(|_| ())
     }
 
-    /// Counts a failed login against these keys, here at once and at the peers a moment later
-    /// (rule 25); [`TicketStore::failures`] has the counters. Waits this long for a place in a full queue.
+    /// Counts a failed login against these keys, locally at once and on the peers asynchronously
+    /// (rule 25). [`TicketStore::failures`] has the counters. Waits up to `wait` if the queue is
+    /// full.
     ///
     /// # Errors
-    /// Too many requests are still under way after that time, or replication has stopped.
+    /// The queue stays full, or replication has stopped.
     pub async fn record_failure(
         &self,
         keys: Vec<FailureKey>,
@@ -552,17 +557,17 @@ impl ReplicationHandle {
     /// Resets the counters of these keys on all nodes.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn clear_failures(&self, keys: Vec<FailureKey>) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::ClearFailures(keys)))
             .await
             .map(|_| ())
     }
 
-    /// Everything about this node and its peers.
+    /// Returns the status of this node and its peers.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn status(&self) -> Result<EngineStatus, ReplicationError> {
         match self.submit(EngineRequest::Command(Command::Status)).await? {
             Reply::Status(status) => Ok(*status),
@@ -570,31 +575,31 @@ impl ReplicationHandle {
         }
     }
 
-    /// Leaves service; [`ReplicationHandle::progress`] tells when the drain has finished.
+    /// Starts draining. [`Self::progress`] signals when the drain has finished.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn drain(&self) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::Drain))
             .await
             .map(|_| ())
     }
 
-    /// Returns to service.
+    /// Cancels a drain and returns to service.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn resume(&self) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::Resume))
             .await
             .map(|_| ())
     }
 
-    /// Forgets a node that is gone for good, here and on every other node that can be reached while this
+    /// Removes a node that is permanently gone, here and on every node that is reachable while this
     /// one runs.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn remove_member(&self, node: NodeName) -> Result<MemberRemoval, ReplicationError> {
         match self
             .submit(EngineRequest::Command(Command::Remove(node)))
@@ -605,11 +610,11 @@ impl ReplicationHandle {
         }
     }
 
-    /// Finishes the upgrade: no node of this cluster will go back to an older release. Returns the names of nodes that
-    /// are not upgraded yet; if there are any, nothing has changed.
+    /// Finishes the upgrade, after which no node can be rolled back. Returns the nodes that are not
+    /// upgraded yet; if there are any, nothing has changed.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn finish_upgrade(&self) -> Result<Vec<NodeName>, ReplicationError> {
         match self
             .submit(EngineRequest::Command(Command::FinishUpgrade))
@@ -620,18 +625,19 @@ impl ReplicationHandle {
         }
     }
 
-    /// Takes back entries that were kept while all nodes were stopped. With `done`, a node that waits for them starts.
+    /// Restores entries that were saved while all nodes were stopped. `done` marks the last batch,
+    /// after which a waiting node starts.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn restore(&self, entries: Vec<Entry>, done: bool) -> Result<(), ReplicationError> {
         self.submit(EngineRequest::Command(Command::Restore { entries, done }))
             .await
             .map(|_| ())
     }
 
-    /// Uses these keys from now on, for tickets and between nodes; what is sealed under older ones of the ring can still
-    /// be opened.
+    /// Switches to this key ring for tickets and links. Data sealed with the ring's older keys can
+    /// still be opened.
     ///
     /// # Errors
     /// Replication has stopped.
@@ -642,27 +648,28 @@ impl ReplicationHandle {
             .map_err(|_| ReplicationError::Stopped)
     }
 
-    /// Takes changed settings, which hold for every request that begins afterwards.
+    /// Applies changed settings to every request that starts afterwards.
     pub fn tune(&self, tuning: EngineTuning) {
         let max_lifetime = &self.shared.max_lifetime_ms;
         max_lifetime.fetch_max(tuning.max_lifetime_ms, Relaxed);
         self.tuning.send_replace(Some(tuning));
     }
 
-    /// Milestones; changes are seen by every clone.
+    /// Subscribes to the node's lifecycle milestones.
     pub fn progress(&self) -> watch::Receiver<NodeMilestones> {
         self.progress.clone()
     }
 
-    /// The next session whose services this node is to tell (rule 15b). Cancel safe.
+    /// Waits for the next session whose logout requests this node must send (rule 15b). Cancel
+    /// safe.
     pub async fn next_logout_delivery(&self) -> Option<Entry> {
         self.logouts.lock().await.recv().await
     }
 
-    /// Brings every gauge up to date, for a scrape.
+    /// Updates all gauges before a scrape.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped.
+    /// The node is overloaded, or replication has stopped.
     pub async fn refresh_metrics(&self) -> Result<(), ReplicationError> {
         let status = self.status().await?;
         self.metrics.refresh(&status, &self.stats, &self.store);

@@ -1,8 +1,8 @@
-//! The hello at the calling end: connect, say which node this is, and check the answer.
+//! The dialing side of the hello: connects, identifies this node, and validates the response.
 //!
-//! Two nodes that both speak wire version 3 share one connection for both directions, and the one with the smaller
-//! name makes it. A call from the other node is a knock: they exchange the hello, and then the node with the
-//! smaller name calls back.
+//! Two nodes with wire version 3 share one connection for both directions, which the node with the
+//! lower name opens. A connection from the other node is only a callback request: after the hello,
+//! the node with the lower name dials back.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use super::quic::{self, CODE_CALL_BACK, CODE_PROTOCOL};
 use super::shared::{LinkCredentials, NetworkState};
 use super::tls::{CertificateDetails, cluster_host, node_host};
 
-/// A handshake takes one round trip; an address where no node answers costs this much.
+/// A handshake takes one round trip. An unresponsive address costs the whole timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than the probe that the other side may have to make first.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Why this process cannot go on.
+/// An error that makes the process exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FatalNetworkError {
     /// Another process has this node's name.
@@ -51,7 +51,8 @@ pub(super) enum FatalNetworkError {
     /// This node was removed from the cluster.
     #[error("this node is banned from the cluster; see `castor members` on another node")]
     Banned,
-    /// This node and another one have no wire version in common. Both log it, so it fits either of them.
+    /// This node and a peer have no wire version in common. Both log the message, so it is worded
+    /// for either side.
     #[error(
         "no common wire version: this node speaks {own}, and the other one {other}. Give all nodes the same release, without \
          `cluster.wire_max`; then upgrade the cluster one release at a time"
@@ -59,7 +60,7 @@ pub(super) enum FatalNetworkError {
     NoCommonVersion {
         /// The wire versions of this node.
         own: VersionRange,
-        /// Those of the other one.
+        /// The wire versions of the peer.
         other: VersionRange,
     },
     /// The cluster speaks a wire version that this node does not.
@@ -70,7 +71,7 @@ pub(super) enum FatalNetworkError {
     Outdated,
 }
 
-/// Why a call led to no link.
+/// Why dialing did not produce a link.
 pub(super) enum DialError {
     /// No process answered, or not in time.
     Unreachable,
@@ -80,11 +81,11 @@ pub(super) enum DialError {
     Protocol(&'static str),
     /// The hello was refused.
     Refused(HelloRefusal),
-    /// There is a link to this node already, or another address of it is being called.
+    /// The node is already linked, or is being dialed at another of its addresses.
     AlreadyLinked(NodeName),
-    /// The named node makes the connection, and has been asked to.
+    /// The named node must open the connection, and has been asked to.
     CallbackRequested(NodeName),
-    /// A peer at this address has just called: call it again at once.
+    /// A peer at this address has just connected, so redial immediately.
     Interrupted,
     /// Another process has the name of the node at the other end, and it still answers.
     NameConflict,
@@ -109,7 +110,7 @@ impl DialedConnection {
         NodeName::parse(self.certificate.node_names(cluster).next()?).ok()
     }
 
-    /// Whether a ban refuses the certificate at the other end, if it is that of this node.
+    /// Returns whether the peer's certificate is banned, assuming that it belongs to `node`.
     pub(super) fn is_banned(&self, shared: &NetworkState, node: &NodeName) -> bool {
         shared
             .registry()
@@ -118,7 +119,7 @@ impl DialedConnection {
     }
 }
 
-/// Makes a connection; no hello yet.
+/// Opens a connection without sending the hello.
 pub(super) async fn connect(
     shared: &NetworkState,
     address: SocketAddr,
@@ -145,7 +146,7 @@ pub(super) async fn connect(
     })
 }
 
-/// Says hello and checks the answer. `earlier` is the link that this one renews.
+/// Sends the hello and validates the response. `previous` is the link being renewed, if any.
 pub(super) async fn exchange(
     shared: &NetworkState,
     dialed: DialedConnection,
@@ -261,8 +262,8 @@ async fn validate_response(
     })
 }
 
-/// Whether a call asks to be called back: of two nodes with one connection, the one with the smaller name makes
-/// it, so that they never make two at the same moment.
+/// Returns whether a connection only requests a callback. The node with the lower name opens the
+/// shared connection, so that two are never opened at once.
 pub(super) fn is_callback_request(
     wire: WireVersion,
     dialer: &NodeName,
@@ -271,12 +272,12 @@ pub(super) fn is_callback_request(
     wire.has_one_connection() && dialer > listener
 }
 
-/// What the verified certificate of the other end says.
+/// Parses the peer's verified certificate.
 pub(super) fn peer_certificate(connection: &Connection) -> Option<CertificateDetails> {
     CertificateDetails::read(&certificate(connection)?).ok()
 }
 
-/// Whether the other ends of both connections have shown the same certificate.
+/// Returns whether the peers of both connections presented the same certificate.
 pub(super) fn has_same_certificate(a: &Connection, b: &Connection) -> bool {
     certificate(a) == certificate(b)
 }

@@ -1,9 +1,8 @@
-//! What outlives an incarnation: the queues that requests arrive in, and the tickets.
+//! The state that outlives an incarnation: the request queues and the ticket store.
 //!
-//! When the engine has to start again in a running process, requests reach the next one through the same queues.
-//! Promises: the next engine is a new incarnation, which has no vote in old views (rule 1); it keeps the tickets that
-//! belong to sessions, so that nothing is lost that no other node has; and it fills itself from its peers before it
-//! serves.
+//! When the engine restarts within a process, requests reach the new engine through the same
+//! queues. It is a new incarnation, with no vote in old views (rule 1). It keeps the sessions, so
+//! that none is lost that only this node had, and bootstraps from its peers before it serves.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -32,7 +31,7 @@ const MAX_QUEUED_JOBS: usize = 8192;
 /// Taken-over logouts that wait for a sender.
 const MAX_QUEUED_LOGOUTS: usize = 1024;
 
-/// Where requests reach the engine.
+/// The event loop's side of the request queues.
 pub(super) struct EngineInbox {
     pub(super) jobs: mpsc::Receiver<Job>,
     pub(super) keyrings: mpsc::Receiver<Arc<KeyRing>>,
@@ -110,11 +109,11 @@ impl EngineInbox {
         Ok((handle, inbox))
     }
 
-    /// Prepares for the next incarnation. Until that has filled itself, this node serves no
-    /// requests.
+    /// Prepares for the next incarnation. The node serves no requests until that has bootstrapped.
     pub(super) fn prepare_restart(&mut self, next: Incarnation) {
         self.config.me.incarnation = next;
-        // Whatever was kept has come already, or comes to an engine that has started.
+        // Saved entries have either been restored already, or will be restored into the running
+        // engine.
         self.config.wait_for_restore = false;
         self.config.first_start = false;
         self.config.may_start_alone |= self.progress.borrow().bootstrapped;
@@ -129,7 +128,7 @@ impl EngineInbox {
     pub(super) fn publish_reachability(&self, current: Reachability) {
         let current = Arc::new(current);
         let before = self.shared.reachability.swap(Arc::clone(&current));
-        // A node that starts reaches nobody at first, and that is no news.
+        // A starting node is expected to reach no peers, so do not log that.
         let has_started = self.progress.borrow().bootstrapped;
         if has_started
             && (before.connectivity, before.primary) != (current.connectivity, current.primary)
@@ -145,13 +144,12 @@ impl EngineInbox {
             return None;
         }
         let tuning = self.tuning_rx.borrow_and_update().clone()?;
-        // The next incarnation starts with them.
+        // Keep the settings for the next incarnation.
         self.metrics.set_ticket_limit(tuning.max_entries);
         self.config.tune(tuning.clone());
         Some(tuning)
     }
 
-    /// The engine of the present incarnation.
     pub(super) fn build_engine(&self) -> Result<Engine, DriverStartError> {
         let mut seed = [0; 32];
         fill_random(&mut seed)?;
@@ -193,7 +191,7 @@ mod tests {
     use crate::driver::{Readiness, ReplicationError, fresh_incarnation};
     use crate::engine::{CreateTicketError, HostClock, NewReusableTicket, UpgradeState};
 
-    /// A network that does not survive a drain.
+    /// A transport that panics when the node starts draining.
     struct PanickingTransport;
 
     impl Transport for PanickingTransport {

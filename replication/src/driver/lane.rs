@@ -1,10 +1,10 @@
-//! One lane of a link: two tasks for each of its streams, one that writes and one that reads.
+//! One lane of a link, with a writer task and a reader task for each of its streams.
 //!
-//! The lanes "stream" and "bulk" are ordered. The fast lane is spread over several streams, in turn: a
-//! lost packet then delays only one of them, for a round trip or more, and the others overtake it. The
-//! writer sends what has gathered while the last batch was on its way as one envelope, so an idle lane
-//! sends at once and a busy one in batches. The reader opens envelopes, refuses and counts invalid ones,
-//! and waits when the engine is behind.
+//! The "stream" and "bulk" lanes are ordered. The fast lane rotates over several streams, so a lost
+//! packet delays only one of them. The writer seals everything that was queued during the previous
+//! write into one envelope, so an idle lane sends immediately and a busy one batches. The reader
+//! opens envelopes, rejects and counts invalid ones, and applies backpressure when the engine is
+//! behind.
 
 use std::iter;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -39,7 +39,7 @@ const MAX_VIOLATIONS: u32 = 8;
 /// Reasons for which the envelopes of a correct peer are refused while key rings differ.
 const KEY_MISMATCH_REASONS: [&str; 3] = ["unknown_key", "aead", "signature"];
 
-/// What a writer needs to know of its link.
+/// Writes one stream of a lane.
 pub(super) struct LaneWriter {
     pub(super) shared: Arc<NetworkState>,
     pub(super) lane: Lane,
@@ -70,8 +70,8 @@ pub(super) enum LaneWriteError {
 }
 
 impl LaneWriter {
-    /// Writes until it is told to stop; then writes what is left, ends the stream and waits until the peer has all
-    /// of it.
+    /// Writes until `stop` is set. Then flushes the queue, finishes the stream, and waits until the
+    /// peer has received everything.
     pub(super) async fn run(
         self,
         mut stream: SendStream,
@@ -95,7 +95,7 @@ impl LaneWriter {
             }
             self.write(&mut stream, &batch).await?;
         }
-        // Refused only when the stream has ended already, which is the aim.
+        // Fails only if the stream is already finished.
         let _ = stream.finish();
         match stream.stopped().await {
             Ok(None) => Ok(()),
@@ -143,12 +143,12 @@ impl LaneWriter {
     }
 }
 
-/// Returns when told to stop, or when the sender of that signal is gone.
+/// Returns when `stop` is set or its sender is dropped.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
-/// What a reader needs to know of its link.
+/// Reads one stream of a lane.
 pub(super) struct LaneReader {
     pub(super) shared: Arc<NetworkState>,
     pub(super) lane: Lane,
@@ -198,8 +198,8 @@ impl LaneReader {
         Ok(())
     }
 
-    /// Opens a large batch on another thread, so that the event loop can take in the previous one
-    /// meanwhile. For a small one, changing threads would take longer.
+    /// Opens a large batch on another thread, so that the event loop can process the previous one
+    /// meanwhile. For a small batch, switching threads would take longer.
     async fn open_or_offload(
         lane: &Arc<Self>,
         envelope: Vec<u8>,

@@ -1,10 +1,10 @@
-//! Notes when each peer was last heard on its own link, so that a short pause of a process is not taken for its
-//! death.
+//! Records when each peer was last heard on its own link, so that a short pause is not mistaken for
+//! a crash.
 //!
-//! Why: the failure detector learns how often a node is heard. When links have just come up, that is so often that it
-//! would give a node up within a second, and a busy host may not run a process for that long. A peer counts as heard only
-//! when it has proved to be that node and that incarnation: neither a successor at its address nor a third node speaks for
-//! it.
+//! The failure detector adapts to how often a node is heard. Right after links come up, that is so
+//! often that it would declare a node dead within a second, and a busy host can stall a process for
+//! that long. Only messages authenticated as that incarnation count, not those of a successor at
+//! its address or of a third node.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,7 +14,6 @@ use castor_proto::ids::Member;
 use castor_proto::limits::MAX_MEMBERS;
 use tokio::time::Instant;
 
-/// When each peer was last heard.
 #[derive(Debug, Default)]
 pub(super) struct LastHeard {
     heard: Mutex<HashMap<Member, Instant>>,
@@ -25,7 +24,6 @@ impl LastHeard {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a linked peer was heard.
     pub(super) fn record(&self, peer: &Member, now: Instant) {
         let mut heard = self.lock();
         heard.insert(peer.clone(), now);
@@ -37,7 +35,7 @@ impl LastHeard {
         }
     }
 
-    /// The time until which the silence of this peer is too short to mean anything, if it is.
+    /// Returns the end of the peer's grace period, or `None` if it has passed.
     pub(super) fn grace_deadline(
         &self,
         peer: &Member,

@@ -1,9 +1,9 @@
-//! Sends what this node has for a peer, from the accepted hello until no connection is left.
+//! The sending side of a link, from the accepted hello until its last connection ends.
 //!
-//! Writes the lanes and gossip. When a certificate of either end is renewed, it changes to a new connection before the
-//! old one ends: the queues continue where they stopped, and the event loop notices nothing. Each process that was
-//! reported up is reported down once, whatever broke its link, even when a newer process has taken over its name. A
-//! connection for both directions is renewed by the node that made it; the other one asks for that with a knock.
+//! When either end renews its certificate, the link moves to a new connection before the old one
+//! closes. The queues carry over, and the event loop notices nothing. Every process that was
+//! reported up is reported down exactly once, even if a newer process has taken its name. A shared
+//! connection is renewed by the node that opened it; the other node requests a callback.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,16 +30,17 @@ use super::transport::NetEvent;
 
 /// Gossip messages waiting for one peer.
 const MAX_QUEUED_GOSSIP: usize = 16;
-/// How long the lanes may take to send what is left.
+/// How long the lanes may take to flush at shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same when another connection takes over; shorter than the peer waits for it.
+/// How long the lanes may take to flush before a renewal. It is shorter than the peer's handover
+/// timeout.
 const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a connection ended.
 enum ConnectionEnd {
     Broken,
-    /// Another connection takes its place; and whether the peer has everything that was sent on
-    /// this one.
+    /// A new connection replaces it. The flag is true if the peer received everything sent on the
+    /// old one.
     Renewed(Box<EstablishedLink>, bool),
     Stopping,
 }
@@ -51,7 +52,7 @@ pub(super) async fn run_inbound(
     mut incoming: InboundLink,
 ) {
     if !incoming.wait_for_first_lane().await {
-        // The peer has changed its mind; it says why when it is called.
+        // The peer did not accept this node after all. Dial it to get the reason.
         shared.dial_now(link.address);
         return;
     }
@@ -77,7 +78,7 @@ pub(super) async fn run(shared: &Arc<NetworkState>, link: EstablishedLink) {
         let (command_tx, mut commands) = mpsc::channel(1);
         run_connections(shared, link, &command_tx, &mut commands).await;
         commands.close();
-        // The peer had called again before this end noticed the break.
+        // The peer may have reconnected before this end noticed the break.
         next = match commands.recv().await {
             Some(LinkCommand::Replace(link)) => Some(*link),
             Some(LinkCommand::Renew(_)) | None => None,
@@ -169,11 +170,10 @@ async fn report_up(shared: &Arc<NetworkState>, link: &EstablishedLink) {
     shared.emit(NetEvent::LinkUp(member.clone())).await;
     let negotiated = NetEvent::WireNegotiated(member.clone(), wire);
     shared.emit(negotiated).await;
-    // Only now: the event loop must learn of the links before it learns that every seed has
-    // answered.
+    // Order matters: the event loop must see the link before it sees that every seed has responded.
     shared.registry().mark_reported(member);
     if link.is_inbound {
-        // Only a call from this node shows whether the peer is at the address that it advertises.
+        // Only dialing verifies the address that the peer advertises.
         shared.dial_now(link.peer.advertise);
     } else {
         shared.registry().mark_responded(address);
@@ -250,8 +250,7 @@ async fn serve(
     }
 }
 
-/// Calls the peer again and continues on the new connection. `None` when the peer cannot be
-/// reached.
+/// Redials the peer and moves to the new connection. Returns `None` if the peer is unreachable.
 async fn renew(
     shared: &NetworkState,
     link: &EstablishedLink,
@@ -265,7 +264,7 @@ async fn renew(
     let started_at = clock::instant();
     let flushed = lanes.finish(RENEWAL_FLUSH_TIMEOUT).await;
     if started_at.elapsed() > SHUTDOWN_FLUSH_TIMEOUT {
-        // The peer waits less than this for a hello.
+        // By now the peer may have stopped waiting for the hello.
         dialed = hello::connect(shared, address).await;
     }
     let next = match dialed {
@@ -273,8 +272,8 @@ async fn renew(
         Err(error) => Err(error),
     };
     match next {
-        // What the peer still sends on the old connection is read first; then the new connection's intake
-        // closes it.
+        // The new connection's reader closes the old one after reading what the peer still sends on
+        // it.
         Ok(next) if next.peer.wire.has_one_connection() => {
             Some(ConnectionEnd::Renewed(Box::new(next), flushed))
         }
@@ -288,7 +287,7 @@ async fn renew(
     }
 }
 
-/// Asks the node that has made the connection to make another one.
+/// Asks the node that opened the connection to open a new one.
 async fn request_renewal(shared: Arc<NetworkState>, address: SocketAddr) {
     let request = async {
         let dialed = hello::connect(&shared, address).await?;
@@ -320,7 +319,7 @@ impl LaneWriters {
         Self { writers, stop }
     }
 
-    /// Sends what is left and ends the lanes. Returns whether the peer has all of it.
+    /// Flushes and finishes the lanes. Returns whether the peer received everything.
     async fn finish(&mut self, limit: Duration) -> bool {
         self.stop.send_replace(true);
         let finished = async {
@@ -358,7 +357,7 @@ async fn write_lane(lane: LaneWriter, connection: Connection, stop: watch::Recei
     let Ok(stream) = connection.open_uni().await else {
         return false;
     };
-    // Refused only when the stream has ended.
+    // Fails only if the stream is closed.
     let _ = stream.set_priority(2 - lane.lane as i32);
     let written = lane.run(stream, stop).await;
     written

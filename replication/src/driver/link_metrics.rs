@@ -102,7 +102,7 @@ impl LinkMetrics {
         self.reset_links();
     }
 
-    /// All links are gone at once, as at the start of the network.
+    /// Sets the link gauges to zero, as at the start of the network.
     pub fn reset_links(&self) {
         for direction in ["in", "out"] {
             self.links.with_label_values(&[direction]).set(0);
@@ -114,23 +114,23 @@ impl LinkMetrics {
         self.receive_buffer.set(bytes as i64);
     }
 
-    /// A part of replication had to start again.
+    /// Counts a restart of `gossip` or `engine`.
     pub fn record_restart(&self, part: &str) {
         self.restarts.with_label_values(&[part]).inc();
     }
 
-    /// How often a part has started again.
+    /// Returns how often a component has been restarted.
     #[must_use]
     pub fn restarts(&self, part: &str) -> u64 {
         self.restarts.with_label_values(&[part]).get()
     }
 
-    /// Something was refused.
+    /// Counts a rejected connection or message.
     pub fn record_rejection(&self, reason: &str) {
         self.rejected.with_label_values(&[reason]).inc();
     }
 
-    /// How often something was refused for this reason.
+    /// Returns the number of rejections for this reason.
     #[must_use]
     pub fn rejected_count(&self, reason: &str) -> u64 {
         self.rejected.with_label_values(&[reason]).get()
@@ -157,12 +157,12 @@ impl LinkMetrics {
         self.oversize.with_label_values(&[peer, lane])
     }
 
-    /// A gossip message was dropped.
+    /// Counts a dropped gossip message.
     pub fn record_gossip_drop(&self) {
         self.gossip_dropped.inc();
     }
 
-    /// A link came up (+1) or went down (-1).
+    /// Records that a link came up (+1) or went down (-1).
     pub fn adjust_links(&self, direction: &str, change: i64) {
         self.links.with_label_values(&[direction]).add(change);
     }
@@ -176,7 +176,7 @@ pub struct TrafficCounters {
 }
 
 impl TrafficCounters {
-    /// A batch of this many bytes, sealed.
+    /// Counts a batch with this sealed size.
     pub fn record_batch(&self, bytes: usize) {
         self.bytes.inc_by(bytes as u64);
         self.batches.inc();

@@ -1,5 +1,5 @@
-//! Tells the other nodes which links this one has, and how large a datagram passes on each. Nothing in a node depends on it;
-//! `castor doctor` compares what all say.
+//! Publishes this node's links and their MTUs by gossip. The data is only diagnostic: `castor
+//! doctor` compares the reports of all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,25 +13,22 @@ use super::clock;
 use super::gossip_keys::MAX_VALUE_LEN;
 use super::shared::NetworkState;
 
-/// The part of the program that writes these notes.
 const NAMESPACE: &str = "reach";
-/// How often a node looks whether something has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long QUIC may take to find out the largest datagram of a new connection.
+/// How long QUIC may take to discover the MTU of a new connection.
 const MTU_DISCOVERY_TIME: Duration = Duration::from_secs(30);
 
-/// What a node tells.
+/// A node's key ring fingerprint and links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkReport {
     /// The id of the current key, and a digest of the ids and roles of all keys.
     pub keys: String,
-    /// The nodes to which it has a link, each with the largest datagram that passes, in bytes; 0 while this is not known
-    /// yet.
+    /// The MTU in bytes of the link to each node, or 0 while it is being discovered.
     pub links: BTreeMap<String, u16>,
 }
 
 impl LinkReport {
-    /// Finds it among the notes of a node.
+    /// Parses the report from a node's notes.
     pub fn from_notes(notes: &GossipNotes) -> Option<Self> {
         let text: String = notes_in_namespace(notes, NAMESPACE)
             .map(|(_, text)| text)
@@ -48,7 +45,8 @@ impl LinkReport {
         })
     }
 
-    /// One note, or several if the links outgrow a value of gossip (rule 28). Older releases read only the first.
+    /// Encodes the report, split over several notes if it exceeds a gossip value (rule 28). Older
+    /// releases read only the first.
     fn to_notes(&self) -> GossipNotes {
         let mut texts = Vec::new();
         let mut text = format!("{}\n", self.keys);
@@ -66,7 +64,7 @@ impl LinkReport {
     }
 }
 
-/// Tells it until the network stops.
+/// Publishes the report periodically until the network stops.
 pub(super) async fn run(shared: &NetworkState) {
     let mut links = ConnectionAges::default();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
@@ -92,7 +90,7 @@ fn keyring_fingerprint(ring: &KeyRing) -> String {
     format!("{} {digest}", ring.current().id())
 }
 
-/// Since when each connection exists, by its number in the library.
+/// When each connection was first seen, by quinn's stable id.
 #[derive(Default)]
 struct ConnectionAges(BTreeMap<usize, Instant>);
 

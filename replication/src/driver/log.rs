@@ -88,7 +88,6 @@ fn log_start_blocked(blocked: StartBlocked) {
     );
 }
 
-/// Logs one event.
 pub(super) fn log_event(event: &EngineEvent) {
     match event {
         // Log reference: cluster/pause | The machine was suspended, swapped out or starved of CPU | Give it dedicated memory and CPUs, and

@@ -1,21 +1,20 @@
-//! Finds out whether a reusable ticket is valid now: reads the store, and asks the peers where they
-//! may know more than this node (rules 14 and 17).
+//! Determines whether a reusable ticket is valid. Reads the store, and queries the peers if they
+//! may know more (rules 14 and 17).
 
 use castor_proto::ticket::{TicketId, TicketKey};
 
 use super::handle::{EngineRequest, ReplicationHandle};
 use crate::engine::{Command, Reply, StoredTicket, TicketLiveness};
 
-/// Most questions to the peers about one ticket: when the ticket is unknown, when its session is
-/// unknown, and when it seems idle.
+/// One query each for an unknown ticket, an unknown session, and an apparently idle ticket.
 const MAX_PEER_QUERIES: usize = 3;
 
-/// What a look-up found.
+/// The result of looking up a reusable ticket.
 #[derive(Debug, Clone)]
 pub enum TicketLookup {
     /// The ticket can be used now.
     Live(Box<StoredTicket>),
-    /// No node has it. Every member and every seed has said so.
+    /// Every member and every seed has confirmed that it does not have the ticket.
     Unknown,
     /// It is unknown or idle on the nodes that answered, but a dead member or a silent seed may be behind a partition
     /// and have it in use (rule 38).
@@ -31,18 +30,17 @@ pub enum TicketLookup {
 }
 
 impl ReplicationHandle {
-    /// Looks up a reusable ticket. Asks the other nodes when this one does not know the ticket or
-    /// its session, or has not seen the session used for long. Each question waits at most 300 ms;
-    /// there are at most [`MAX_PEER_QUERIES`].
+    /// Looks up a reusable ticket. Queries the peers if the ticket or its session is unknown here,
+    /// or appears idle. There are at most [`MAX_PEER_QUERIES`] queries, each with a short timeout.
     pub async fn look_up(&self, id: &TicketId) -> TicketLookup {
-        // Also a ticket that is here: who removes a key ends what began under it.
+        // This applies to stored tickets too: removing a key invalidates the tickets made with it.
         if !self.is_authentic(id) {
             return TicketLookup::Unknown;
         }
         self.look_up_key(id.key()).await
     }
 
-    /// Like [`ReplicationHandle::look_up`], for a ticket that an authentic value names.
+    /// Like [`Self::look_up`], for a key taken from an authenticated value.
     pub async fn look_up_key(&self, key: TicketKey) -> TicketLookup {
         let mut queries = Vec::new();
         let (mut complete, mut unanimous) = (true, true);

@@ -1,7 +1,8 @@
-//! Keeps the list of members: turns what gossip reports into events, and its addresses into calls.
+//! Maintains the member list: turns gossip's results into events, and dials the addresses that it
+//! reports.
 //!
-//! The list outlives the library's memory, which forgets dead nodes within a minute: a dead node stays a member until it
-//! has been gone for `forget_after`, or an operator removes it.
+//! The library forgets dead nodes within a minute. Here a dead node stays a member until it has
+//! been gone for `forget_after`, or an operator removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,7 +29,7 @@ use crate::engine::{GossipMember, UpgradeState};
 /// for.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 
-/// All nodes that are there, or were.
+/// All current and former peers.
 pub(super) struct MemberTracker {
     shared: Arc<NetworkState>,
     /// Addresses to gossip with at once.
@@ -36,7 +37,8 @@ pub(super) struct MemberTracker {
     members: BTreeMap<NodeName, MemberInfo>,
     /// When each node was last found alive, accurate to [`REVIEW_INTERVAL`].
     alive_at: BTreeMap<NodeName, Instant>,
-    /// When to check again a member that the library has given up after too short a silence.
+    /// When to recheck a member that the library declared dead before the minimum silence had
+    /// passed.
     recheck_at: Option<Instant>,
     /// Members that operators have removed on other nodes.
     removed: BTreeSet<Member>,
@@ -62,7 +64,7 @@ impl MemberTracker {
         }
     }
 
-    /// Follows one run of the library.
+    /// Tracks members for one run of the library.
     pub(super) async fn run(&mut self, handle: &ChitchatHandle) {
         let mut live = handle
             .with_chitchat(|gossip| gossip.live_nodes_watcher())
@@ -128,7 +130,7 @@ impl MemberTracker {
         self.dial_all();
     }
 
-    /// Whether this is the process of another node that may be a member.
+    /// Returns whether `member` is another node and is not banned.
     fn is_valid_peer(&self, member: &Member) -> bool {
         member.node != self.shared.me.node && !self.shared.registry().is_banned(member)
     }
@@ -148,7 +150,7 @@ impl MemberTracker {
         self.shared.emit(NetEvent::Gossip(gossip)).await;
     }
 
-    /// Takes in which nodes are alive now. Returns whether anything has changed.
+    /// Applies a snapshot of the live nodes, and returns whether anything changed.
     fn update(&mut self, snapshot: &LiveNodes) -> bool {
         let before = self.members.clone();
         for member in self.members.values_mut() {
@@ -218,10 +220,11 @@ impl MemberTracker {
         self.members.len() != before
     }
 
-    /// Removes members that operators have banned, or removed while they were not alive. Returns whether there were
-    /// any.
+    /// Drops members that operators have banned, or have removed while they were dead. Returns
+    /// whether there were any.
     ///
-    /// The engine is told at every turn, because it keeps a member whose link has not ended yet.
+    /// The removals are reported on every call, because the engine keeps a member until its link
+    /// has ended.
     async fn forget_removed(&mut self) -> bool {
         let alive = || self.members.values().filter(|member| member.alive);
         self.shared
@@ -261,8 +264,8 @@ impl MemberTracker {
         }
     }
 
-    /// Gossips with nodes that are linked but not alive according to gossip: they belong to the
-    /// other half of a split.
+    /// Gossips with nodes that are linked but not alive according to gossip. They were on the other
+    /// side of a partition.
     fn gossip_with_unknown_links(&self, handle: &ChitchatHandle) {
         for link in self.shared.registry().links() {
             let existing = self.members.get(&link.member.node);
@@ -273,8 +276,8 @@ impl MemberTracker {
     }
 }
 
-/// Changes what this process publishes. The library sends under the same lock, so no node learns of a change
-/// before the newest version is noted here.
+/// Changes this process's published state. The library sends under the same lock, so the new
+/// version is recorded before any peer can see it.
 pub(super) async fn update_own_state(
     shared: &NetworkState,
     handle: &ChitchatHandle,
@@ -292,11 +295,11 @@ pub(super) async fn update_own_state(
 }
 
 fn gossip_with(handle: &ChitchatHandle, address: SocketAddr) {
-    // Refused only when the library has ended, which another task notices.
+    // Fails only if the library has ended, which another task handles.
     let _ = handle.gossip(address);
 }
 
-/// Returns at that moment; never when there is none.
+/// Sleeps until the deadline, or forever if there is none.
 async fn wait_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => sleep_until(deadline).await,

@@ -22,7 +22,7 @@ struct Hub {
     clocks: BTreeMap<Member, HostClock>,
 }
 
-/// The wire between nodes of one process.
+/// An in-memory network between the nodes of one process.
 #[derive(Clone, Default)]
 pub struct MemoryNet {
     hub: Arc<Mutex<Hub>>,
@@ -70,7 +70,7 @@ impl MemoryNet {
         }
     }
 
-    /// What a node would tell the others by gossip about its time.
+    /// Returns the clock state that a node would publish by gossip.
     pub fn published_clock(&self, member: &Member) -> Option<HostClock> {
         self.hub.lock().ok()?.clocks.get(member).copied()
     }
@@ -85,7 +85,7 @@ impl MemoryNet {
         }
     }
 
-    /// Restores that link.
+    /// Restores the link between two nodes.
     pub fn heal(&self, a: &Member, b: &Member) {
         if let Ok(mut hub) = self.hub.lock() {
             let is_link = |pair: &(Member, Member)| {

@@ -365,7 +365,7 @@ impl ReplicationMetrics {
         })
     }
 
-    /// Shows the limit that sessions have, and proxy-granting tickets apart from them.
+    /// Sets the limit, which applies separately to sessions and to proxy-granting tickets.
     pub(super) fn set_ticket_limit(&self, limit: usize) {
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         for kind in [TicketKind::Tgt, TicketKind::Pgt] {
@@ -478,7 +478,7 @@ impl ReplicationMetrics {
         let current: BTreeSet<String> = peers.iter().map(|peer| peer.node.to_string()).collect();
         for gone in previous.difference(&current) {
             let gone = [gone.as_str()];
-            // Refused only when there is no such series.
+            // Fails only if the series does not exist.
             self.lag.remove_label_values(&gone).ok();
             self.backlog.remove_label_values(&gone).ok();
             self.clock_offset.remove_label_values(&gone).ok();
@@ -509,7 +509,7 @@ impl ReplicationMetrics {
     }
 }
 
-/// The state under which a member is counted.
+/// Returns the `state` label of a member.
 pub fn member_state_label(phase: Option<Phase>, present: bool) -> &'static str {
     match phase {
         _ if !present => "dead",

@@ -1,16 +1,18 @@
 //! The driver: gives the engine a clock, random numbers and a network, and gives requests a
 //! [`ReplicationHandle`].
 //!
-//! [`network::Network`] is the real transport: links to every peer over QUIC with mutual TLS, lanes of
-//! sealed envelopes, and gossip over the same links; [`memory`] joins nodes of one process without a
-//! network. [`pki`] makes the cluster's certificates, [`tls`] checks and uses them.
+//! [`network::Network`] is the production transport: QUIC links with mutual TLS to every peer,
+//! lanes of sealed envelopes, and gossip over the same links. [`memory`] connects the nodes of one
+//! process without a network. [`pki`] creates the cluster's certificates, and [`tls`] verifies and
+//! uses them.
 //!
-//! Files import each other in one direction. What the tasks of a network share is in `shared`, and it knows none of them. Above
-//! it is what happens on one link: `hello`, `lane`, `intake`, `questions` and `link`. Then come those who make links, `dial` and
-//! `accept`; those who find nodes, `seeds`, `members` and `gossip`; and [`network`], which starts them all.
+//! The modules are layered. At the bottom, `shared` holds the state that all network tasks share.
+//! `hello`, `lane`, `reader`, `queries` and `link` operate a single link. `dial` and `accept`
+//! establish links; `seeds`, `members` and `gossip` discover nodes; and [`network`] starts them
+//! all.
 //!
-//! It runs on its own thread with a single-threaded runtime, because a message that changes threads
-//! between the socket and the engine takes three times as long.
+//! The driver runs on its own thread with a single-threaded runtime, because a message that changes
+//! threads between the socket and the engine takes three times as long.
 
 mod accept;
 mod advertise;
@@ -94,11 +96,11 @@ pub use unreachable::{SeedProblem, UnreachableSeed};
 use crate::engine;
 use inbox::EngineInbox;
 
-/// What the event loop is started with.
+/// The parameters of the event loop.
 pub struct EventLoopParts {
     /// This node's name.
     pub node: NodeName,
-    /// This process start; new for every start.
+    /// The incarnation, which must be new for every start.
     pub incarnation: Incarnation,
     /// The cluster's keys.
     pub keyring: Arc<KeyRing>,
@@ -110,7 +112,7 @@ pub struct EventLoopParts {
     pub tune: Box<dyn FnOnce(&mut engine::Config) + Send>,
     /// Key of state digests; equal on all nodes.
     pub digest_key: [u8; 32],
-    /// What the application tells the other nodes; the network has the same one.
+    /// The notes exchanged with other nodes. The network must use the same board.
     pub board: Arc<GossipBoard>,
 }
 
@@ -120,31 +122,31 @@ impl std::fmt::Debug for EventLoopParts {
     }
 }
 
-/// Why replication does not start.
+/// Why replication failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverStartError {
     /// A metric is registered twice.
     #[error("metrics: {0}")]
     Metrics(#[from] prometheus::Error),
-    /// The operating system refuses something.
+    /// A system call failed.
     #[error("{0}")]
     System(#[from] std::io::Error),
 }
 
-/// Draws a random incarnation number.
+/// Generates a random incarnation.
 ///
 /// # Errors
-/// The operating system gives no random numbers.
+/// The system's random source fails.
 pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
     let mut bytes = [0; 16];
     fill_random(&mut bytes)?;
     Ok(Incarnation(bytes))
 }
 
-/// Puts an engine on a transport. The future runs until every handle is gone.
+/// Connects an engine to a transport. The returned future runs until every handle is dropped.
 ///
 /// # Errors
-/// A metric is registered twice, or the operating system gives no random numbers.
+/// A metric is already registered, or the system's random source fails.
 pub fn assemble<T: Transport>(
     parts: EventLoopParts,
     transport: T,

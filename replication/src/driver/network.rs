@@ -1,10 +1,10 @@
 //! The network below the event loop: links to every peer, and the list of members.
 //!
-//! [`Network::start`] binds the port, calls the seeds and gossips. From then on, everything that
-//! happens arrives as a [`NetEvent`] on one bounded channel; [`Network::post`] never waits. Promises:
-//! whatever a peer or a stranger sends, no memory grows without limit and no other link stops; a
-//! message may be lost (the engine repeats what matters) but is never altered, doubled or reordered
-//! within a lane. Not here: what the messages mean.
+//! [`Network::start`] binds the port, dials the seeds and starts gossip. All events then arrive as
+//! [`NetEvent`]s on one bounded channel, and [`Network::post`] never blocks. No incoming traffic
+//! can make memory grow without limit or stall another link. A message may be lost, in which case
+//! the engine retries, but it is never altered or duplicated, and only the fast lane reorders
+//! messages.
 
 use std::io;
 use std::net::SocketAddr;
@@ -44,10 +44,10 @@ use crate::engine::{HostClock, UpgradeState};
 /// Events waiting for the event loop; when there are more, readers wait.
 const MAX_QUEUED_EVENTS: usize = 64;
 
-/// Most bytes of one encoded message: together with the count before it, it fills an envelope.
+/// The largest encoded message that fits into an envelope together with the message count.
 pub(super) const MAX_MESSAGE_BYTES: usize = MAX_DECODE_BYTES - 16;
 
-/// Why a message was not taken.
+/// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// No link to this incarnation is up.
@@ -61,7 +61,7 @@ pub enum SendError {
     Full,
 }
 
-/// Why no network was started.
+/// Why the network failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkStartError {
     /// The port could not be bound.
@@ -88,7 +88,7 @@ pub struct Network {
     batch: Option<EncodedBatch>,
 }
 
-/// A batch of changes, the numbers of its first change and of the newest one, and the encoding.
+/// A batch of deltas, its first sequence number and the stream head, and its encoding.
 type EncodedBatch = (Arc<[Entry]>, (u64, u64), Bytes);
 
 impl std::fmt::Debug for Network {
@@ -100,11 +100,11 @@ impl std::fmt::Debug for Network {
 }
 
 impl Network {
-    /// Binds the port and starts calling peers, accepting their calls and gossiping, on the current
-    /// tokio runtime.
+    /// Binds the port and spawns the dialing, accepting and gossip tasks on the current tokio
+    /// runtime.
     ///
     /// # Errors
-    /// [`NetworkStartError`]; nothing is left running then.
+    /// [`NetworkStartError`]. No task is left running.
     pub async fn start(
         config: NetworkConfig,
         identity: &NodeIdentity,
@@ -181,8 +181,7 @@ impl Network {
         Ok((Self { shared, batch }, inbox))
     }
 
-    /// Returns the panic message when one of the network's tasks has panicked: none of them runs any more
-    /// then.
+    /// Waits until a network task panics, which halts all of them, and returns the panic message.
     pub async fn wait_for_panic(&self) -> String {
         self.shared.fuse.blown().await
     }
@@ -215,7 +214,7 @@ impl Network {
         })
     }
 
-    /// Asks the application of another node, which must be of a release that answers questions.
+    /// Sends a query to another node, whose release must support peer queries.
     ///
     /// # Errors
     /// [`PeerQueryError`].
@@ -240,14 +239,13 @@ impl Network {
         self.shared.registry().links()
     }
 
-    /// How many QUIC connections are open, including those of which two nodes have yet to choose one. For
-    /// tests.
+    /// Returns the number of open QUIC connections, including temporary duplicates. For tests.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.shared.endpoint.open_connections()
     }
 
-    /// The address that peers are told.
+    /// Returns the address that this node advertises.
     #[must_use]
     pub fn advertise(&self) -> SocketAddr {
         self.shared.advertise()
@@ -263,11 +261,12 @@ impl Network {
         self.shared.phase.send_replace(phase);
     }
 
-    /// Takes a renewed certificate: new handshakes show it at once, and this node's links are
-    /// replaced one after the other without interruption.
+    /// Switches to a renewed certificate. New handshakes use it at once, and existing links are
+    /// replaced without interruption.
     ///
     /// # Errors
-    /// [`NetworkStartError`] when it is not usable or for another node; the old one stays in force.
+    /// [`NetworkStartError`] if it is unusable or for another node. The old certificate stays in
+    /// use.
     pub fn set_identity(&self, identity: &NodeIdentity) -> Result<(), NetworkStartError> {
         if *identity.node() != self.shared.me.node || identity.cluster() != self.shared.cluster {
             return Err(NetworkStartError::OtherNode(identity.node().clone()));
@@ -278,13 +277,13 @@ impl Network {
         Ok(())
     }
 
-    /// What the application tells the other nodes.
+    /// Returns the state shared with the server.
     #[must_use]
     pub fn board(&self) -> &GossipBoard {
         &self.shared.config.board
     }
 
-    /// Sends what is queued (at most 1 s), says goodbye, and stops everything.
+    /// Flushes the queues for up to 1 s, closes all connections, and stops the network.
     pub async fn shutdown(&self) {
         self.shared.stop.send_replace(true);
         let links_are_down = async {
@@ -329,8 +328,8 @@ impl Transport for Network {
 
     fn send(&mut self, to: &Member, messages: Vec<PeerMessage>) {
         for message in &messages {
-            // No link: its loss was or will be reported. Full: counted. In both cases the engine
-            // repeats the message. Too large: counted and logged; repeating it would not help.
+            // Errors are already handled. A lost link is reported and a full queue is counted, and
+            // the engine retries in both cases. An oversized message is counted and logged.
             let _ = match message {
                 PeerMessage::Deltas {
                     first,

@@ -1,9 +1,9 @@
-//! Limits a panic, in a library or in our code, to the part in which it happened.
+//! Confines a panic to the component in which it happened.
 //!
-//! A part that runs in one future is run by [`catch_panic`], and its caller starts it again. The tasks of a network share
-//! QUIC's locks: after a panic under one of them, every other task that takes the lock panics too, some of them while
-//! they unwind, which ends the process. So these tasks share a [`PanicFuse`]: after the first panic none of them runs any
-//! more, and the whole network is started again.
+//! A component that is a single future runs under [`catch_panic`], and its caller restarts it. The
+//! network's tasks share QUIC's locks. After a panic under one of them, every task that takes the
+//! lock panics too, some while unwinding, which aborts the process. These tasks therefore share a
+//! [`PanicFuse`]: the first panic halts all of them, and the whole network is restarted.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -19,7 +19,7 @@ use super::clock;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// A part that ran for this long does not count as ending again and again.
+/// A component that ran for this long is not in a crash loop.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// Runs a future to its end.
@@ -53,7 +53,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 pub(super) struct PanicFuse(watch::Sender<Option<String>>);
 
 impl PanicFuse {
-    /// The same future; once the fuse is blown, it never ends.
+    /// Wraps a future so that it stays pending forever once the fuse is blown.
     pub(super) fn guard<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         let fuse = self.0.clone();
         async move {
@@ -92,12 +92,12 @@ impl PanicFuse {
     }
 }
 
-/// Pauses between the starts of a part that ends again and again: each is longer than the last.
+/// Exponential backoff between the restarts of a failing component.
 #[derive(Debug, Default)]
 pub(super) struct RestartBackoff(Duration);
 
 impl RestartBackoff {
-    /// How long to wait after a run that began at this moment.
+    /// Returns the delay after a run that began at `started_at`.
     pub(super) fn next_delay(&mut self, started_at: Instant) -> Duration {
         let is_crash_loop = clock::instant().duration_since(started_at) < BACKOFF_RESET_AFTER;
         self.0 = if is_crash_loop {

@@ -1,9 +1,8 @@
-//! The registry of linked peers: one entry per node name, with the link in each direction; both may
-//! be one connection.
+//! The registry of linked peers. Each node name has one entry with a link in each direction, which
+//! may share a connection.
 //!
-//! Promises: a name belongs to one incarnation at a time. Another one gets it only when the links of
-//! the earlier one are closed, or its process no longer answers a probe. The registry holds at most
-//! [`MAX_MEMBERS`] names.
+//! A name belongs to one incarnation at a time. Another gets it only after the holder's links have
+//! closed or it has failed a probe. The registry holds at most [`MAX_MEMBERS`] names.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
@@ -26,7 +25,7 @@ use super::queue::LaneQueue;
 use super::quic::CODE_REFUSED;
 use super::restarts::RestartTracker;
 
-/// Most addresses that are called.
+/// The maximum number of addresses that are dialed.
 pub(super) const MAX_ADDRESSES: usize = 4 * MAX_MEMBERS;
 
 /// The node at the other end of a connection, according to the hello and the handshake.
@@ -34,18 +33,18 @@ pub(super) const MAX_ADDRESSES: usize = 4 * MAX_MEMBERS;
 pub(super) struct PeerIdentity {
     pub(super) member: Member,
     pub(super) wire: WireVersion,
-    /// Signs its envelopes.
+    /// Verifies the signatures of its envelopes.
     pub(super) key: PublicKey,
     pub(super) link: LinkSecret,
     pub(super) advertise: SocketAddr,
-    /// When a join token made its certificate.
+    /// The issue time of its certificate, if that came from a join token.
     pub(super) joined_at: Option<WallMs>,
 }
 
-/// A connection after the hello, on which this node speaks.
+/// A connection on which the hello has succeeded and this node may send.
 pub(super) struct EstablishedLink {
     pub(super) connection: Connection,
-    /// The address at which the peer was reached, or says that it can be reached.
+    /// The address that was dialed, or else the one that the peer advertises.
     pub(super) address: SocketAddr,
     /// The key of the certificate that the peer has verified.
     pub(super) signer: Arc<NodeSigner>,
@@ -55,12 +54,11 @@ pub(super) struct EstablishedLink {
     pub(super) is_inbound: bool,
 }
 
-/// Why a link continues on another connection.
+/// Moves a link to another connection.
 pub(super) enum LinkCommand {
-    /// The peer has another certificate or another address: this node has to call it again, at this
-    /// address.
+    /// Redial the peer at this address, because its certificate or address has changed.
     Renew(SocketAddr),
-    /// The peer has called again.
+    /// Use the new connection that the peer has opened.
     Replace(Box<EstablishedLink>),
 }
 
@@ -95,7 +93,7 @@ pub(super) struct OutboundLink {
     pub(super) signer: Arc<NodeSigner>,
     pub(super) queues: [Arc<LaneQueue>; Lane::ALL.len()],
     pub(super) gossip: mpsc::Sender<Vec<u8>>,
-    /// Tells the link's task to continue on another connection.
+    /// Commands for the link's task.
     pub(super) commands: mpsc::Sender<LinkCommand>,
 }
 
@@ -146,26 +144,24 @@ impl PeerEntry {
     }
 }
 
-/// Another process that has the name at present.
+/// The process that currently holds a node name.
 pub(super) struct NameHolder {
     pub(super) address: SocketAddr,
     pub(super) connections: Vec<Connection>,
 }
 
-/// An address that is called.
 struct DialTarget {
     mentioned_at: Instant,
     wake: Arc<Notify>,
 }
 
-/// Everything known about peers and where they are.
+/// The links to all peers, and the state of every dialed address.
 pub(super) struct LinkRegistry {
     peers: BTreeMap<NodeName, PeerEntry>,
     banned: BanList,
     restarts: RestartTracker,
-    /// Nodes to which a task of this node says hello, or has made a link.
+    /// Nodes for which a dialer holds the hello permit.
     hello_permits: BTreeSet<NodeName>,
-    /// Addresses that are called, and when each was last mentioned by any node.
     addresses: HashMap<SocketAddr, DialTarget>,
     /// Addresses where a hello was accepted.
     responded: HashSet<SocketAddr>,
@@ -175,7 +171,7 @@ pub(super) struct LinkRegistry {
     own_addresses: HashSet<SocketAddr>,
     /// How many outgoing links are up; also notified when something else about them changes.
     links: watch::Sender<usize>,
-    /// How many addresses have answered.
+    /// The number of addresses that have responded. Also notified when a refusal is recorded.
     responses: watch::Sender<usize>,
 }
 
@@ -241,21 +237,21 @@ impl LinkRegistry {
         peer.is_some_and(|link| link.connection.close_reason().is_none())
     }
 
-    /// Takes the right to say hello to this node; `false` when it is linked, or another task has
-    /// that right.
+    /// Acquires the right to send a hello to `node`. Returns false if it is linked or another task
+    /// holds the permit.
     pub(super) fn acquire_hello_permit(&mut self, node: &NodeName) -> bool {
         !self.has_link(node) && self.hello_permits.insert(node.clone())
     }
 
-    /// Returns that right.
     pub(super) fn release_hello_permit(&mut self, node: &NodeName) {
         self.hello_permits.remove(node);
         self.links.send_modify(|_| {});
     }
 
-    /// Whether no other task may say hello to this node, which is at this address. The address counts as answered once
-    /// the event loop knows of the link, and no sooner: the event loop must learn of the links before it learns that
-    /// every seed has answered.
+    /// Returns whether `node` is linked or another task holds its permit.
+    ///
+    /// Also marks `address` as responding, but only after the link has been reported, because the
+    /// event loop must see the link before it sees that every seed has responded.
     pub(super) fn is_taken(&mut self, node: &NodeName, address: SocketAddr) -> bool {
         let linked = self.has_link(node);
         if linked && self.peers.get(node).is_some_and(|peer| peer.reported) {
@@ -284,8 +280,8 @@ impl LinkRegistry {
         peer.filter(|peer| peer.member == *member)?.outgoing.clone()
     }
 
-    /// Notes that this process wants to be called. `None` when there is no space for another name; otherwise whether
-    /// its address has changed.
+    /// Records a callback request, and returns whether the peer's address has changed. Returns
+    /// `None` if the registry is full.
     pub(super) fn record_callback_request(
         &mut self,
         member: &Member,
@@ -295,7 +291,7 @@ impl LinkRegistry {
         Some(std::mem::replace(&mut peer.advertise, advertise) != advertise)
     }
 
-    /// Records a link that this node made. `false` when there is no space for another name.
+    /// Records an outbound link. Returns false if the registry is full.
     pub(super) fn link_up(
         &mut self,
         member: &Member,
@@ -311,9 +307,8 @@ impl LinkRegistry {
         true
     }
 
-    /// Forgets a link that this node made; the connection distinguishes it from a newer one.
-    /// Returns whether this process is no longer linked: `false` only when it has a newer link. An
-    /// entry that has passed to another process, or is gone, took the link with it.
+    /// Removes the outbound link that uses `connection`. Returns false if the process has a newer
+    /// link, and true otherwise, including when its entry was replaced or removed.
     pub(super) fn link_down(&mut self, member: &Member, connection: &Connection) -> bool {
         let peer = self.peers.get_mut(&member.node);
         let Some(peer) = peer.filter(|peer| peer.member == *member) else {
@@ -330,7 +325,8 @@ impl LinkRegistry {
         true
     }
 
-    /// Records a link that a peer made, and returns its replay guard and the link that it replaces.
+    /// Records an inbound link and returns the peer's replay guard, or `None` if the registry is
+    /// full.
     pub(super) fn add_incoming(
         &mut self,
         member: &Member,
@@ -358,7 +354,6 @@ impl LinkRegistry {
         !self.is_banned(member) && peer.is_some_and(|peer| peer.member == *member)
     }
 
-    /// Forgets a link that a peer made.
     pub(super) fn remove_incoming(&mut self, member: &Member, connection: &Connection) {
         if let Some(peer) = self.peers.get_mut(&member.node) {
             let same = |link: &InboundLink| link.connection.stable_id() == connection.stable_id();
@@ -409,7 +404,7 @@ impl LinkRegistry {
         )
     }
 
-    /// Removes an entry with its link, and tells the tasks that wait for links to end.
+    /// Removes an entry with its link, and notifies the tasks that watch the links.
     fn forget_peer(&mut self, node: &NodeName) {
         let gone = self.peers.remove(node);
         if gone.is_some_and(|gone| gone.outgoing.is_some()) {
@@ -431,7 +426,8 @@ impl LinkRegistry {
         &self.banned
     }
 
-    /// Whether this process is banned. Under a banned name, only one that has linked with a later certificate is not.
+    /// Returns whether this process is banned. A process with a banned name is exempt only if it
+    /// linked with a certificate issued after the ban.
     pub(super) fn is_banned(&self, member: &Member) -> bool {
         let peer = self
             .peers
@@ -441,7 +437,7 @@ impl LinkRegistry {
             .refuses(&member.node, peer.and_then(|peer| peer.joined_at))
     }
 
-    /// The peers whose certificates a join token made, with the time.
+    /// Returns the issue time of each peer certificate that came from a join token.
     pub(super) fn join_times(&self) -> BTreeMap<NodeName, WallMs> {
         let peers = self.peers.iter();
         peers
@@ -449,7 +445,6 @@ impl LinkRegistry {
             .collect()
     }
 
-    /// A registry that refuses these nodes.
     pub(super) fn with_bans(banned: &BanList) -> Self {
         Self {
             banned: banned.clone(),
@@ -457,7 +452,7 @@ impl LinkRegistry {
         }
     }
 
-    /// Refuses these nodes, and no others, from now on.
+    /// Replaces the ban list, and closes the connections of banned peers.
     pub(super) fn set_banned(&mut self, bans: &BanList) {
         self.banned.clone_from(bans);
         let banned = self
@@ -469,7 +464,7 @@ impl LinkRegistry {
         }
     }
 
-    /// Notes that an address was mentioned. `true` when it has to be called from now on.
+    /// Records that an address was mentioned. Returns true if it is new and needs a dialer.
     pub(super) fn track_address(&mut self, address: SocketAddr, now: Instant) -> bool {
         let full = self.addresses.len() >= MAX_ADDRESSES;
         match self.addresses.get_mut(&address) {
@@ -489,7 +484,7 @@ impl LinkRegistry {
         }
     }
 
-    /// Wakes the task that calls this address, if there is one.
+    /// Returns the handle that wakes this address's dialer.
     pub(super) fn dialer_waker(&self, address: &SocketAddr) -> Arc<Notify> {
         self.addresses
             .get(address)
@@ -497,7 +492,6 @@ impl LinkRegistry {
             .unwrap_or_default()
     }
 
-    /// Notes that this address is this node's own.
     pub(super) fn mark_own(&mut self, address: SocketAddr) {
         if self.addresses.contains_key(&address) && self.own_addresses.insert(address) {
             self.responded.remove(&address);
@@ -520,8 +514,8 @@ impl LinkRegistry {
         }
     }
 
-    /// Notes that a node at this address does not link with this one. That stays true when it falls silent: its
-    /// cluster may still be there.
+    /// Records that the node at this address refuses to link. The record stays if the node goes
+    /// silent, because its cluster may still exist.
     pub(super) fn mark_refused(&mut self, address: SocketAddr, reason: String) {
         if self.refusals.len() < MAX_ADDRESSES {
             self.refusals.insert(address, reason);
@@ -537,7 +531,8 @@ impl LinkRegistry {
         self.refusals.keys()
     }
 
-    /// Notes that this address has been silent for long, unless its node has called this one instead.
+    /// Records that this address has been silent for a long time, unless its node has connected to
+    /// this one instead.
     pub(super) fn mark_silent(&mut self, address: SocketAddr) {
         let is_linked = self.links().iter().any(|link| link.address == address);
         if !is_linked && self.responded.remove(&address) {
@@ -549,7 +544,6 @@ impl LinkRegistry {
         self.responded.contains(address)
     }
 
-    /// Reports when another address has answered.
     pub(super) fn watch_responses(&self) -> watch::Receiver<usize> {
         self.responses.subscribe()
     }

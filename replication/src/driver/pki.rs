@@ -1,9 +1,9 @@
-//! The cluster's own certificate authority: created once, it issues one certificate per node.
+//! The cluster CA, which is created once and issues one certificate per node.
 //!
-//! Keys are Ed25519 and made here; the authority may sign only names below
-//! `<cluster>.castor.internal`. Browsers do not accept Ed25519, so the web authority of a
-//! demonstration, which is deliberately a separate one, uses ECDSA P-256. Promises: serial numbers
-//! and keys are random; times are arguments. Not here: files and their permissions.
+//! Keys are Ed25519, and the CA is constrained to names below `<cluster>.castor.internal`. Browsers
+//! do not accept Ed25519, so the demo's web CA, which is deliberately separate, uses ECDSA P-256.
+//! Serial numbers and keys are random. The caller supplies the time and handles files and their
+//! permissions.
 
 use std::time::Duration;
 
@@ -20,22 +20,22 @@ use crate::driver::tls::{cluster_host, installation_host, joined_host, node_host
 const BACKDATE_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
 
-/// Why no certificate was made.
+/// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The cluster name is not a DNS label.
     #[error("`{0}` is not a cluster name: use 1 to 40 characters a-z, 0-9 and -")]
     ClusterName(String),
-    /// The certificate or key of the authority cannot be read.
+    /// The CA's certificate or key cannot be parsed.
     #[error("the CA certificate or key cannot be read: {0}")]
     InvalidCa(rcgen::Error),
-    /// The key that a certificate was asked for cannot be read.
+    /// The key to be certified cannot be parsed.
     #[error("the key cannot be read: {0}")]
     Key(rcgen::Error),
     /// A name cannot be in a certificate.
     #[error("`{0}` cannot be a name in a certificate")]
     Name(String),
-    /// The library refused.
+    /// Key generation or signing failed.
     #[error("the certificate could not be made: {0}")]
     Library(#[from] rcgen::Error),
 }
@@ -55,7 +55,7 @@ impl std::fmt::Debug for CertifiedKeyPem {
     }
 }
 
-/// An authority that can issue certificates.
+/// A CA with its private key.
 pub struct CertificateAuthority {
     name: String,
     pem: CertifiedKeyPem,
@@ -69,10 +69,10 @@ impl std::fmt::Debug for CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Makes the authority of a cluster, valid for `days`.
+    /// Creates a cluster CA that is valid for `days`.
     ///
     /// # Errors
-    /// [`PkiError::ClusterName`], or the library's error.
+    /// [`PkiError::ClusterName`], or key generation or signing fails.
     pub fn create(cluster: &str, now: WallMs, days: u64) -> Result<Self, PkiError> {
         if !is_cluster_name(cluster) {
             return Err(PkiError::ClusterName(cluster.to_owned()));
@@ -85,10 +85,10 @@ impl CertificateAuthority {
         Self::generate(cluster, params, &PKCS_ED25519)
     }
 
-    /// Makes an authority for web servers, valid for `days`; for demonstrations and tests.
+    /// Creates a CA for web servers, for demos and tests.
     ///
     /// # Errors
-    /// The library's error.
+    /// Key generation or signing fails.
     pub fn create_web(name: &str, now: WallMs, days: u64) -> Result<Self, PkiError> {
         let params = ca_params(&format!("Castor web {name}"), now, days);
         Self::generate(name, params, &PKCS_ECDSA_P256_SHA256)
@@ -112,7 +112,7 @@ impl CertificateAuthority {
         })
     }
 
-    /// Reads an authority of the cluster (or, for [`Self::issue_web`], of any name) from its files.
+    /// Loads a CA. `name` is the cluster's name, or any name for [`Self::issue_web`].
     ///
     /// # Errors
     /// [`PkiError::InvalidCa`].
@@ -130,13 +130,13 @@ impl CertificateAuthority {
         })
     }
 
-    /// The authority's certificate, PEM.
+    /// Returns the CA's certificate in PEM format.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.pem.certificate
     }
 
-    /// The authority's private key, PEM: a secret that belongs on no node.
+    /// Returns the CA's private key in PEM format. It should not be stored on any node.
     #[must_use]
     pub fn key_pem(&self) -> &str {
         &self.pem.key
@@ -156,10 +156,11 @@ impl CertificateAuthority {
         self.sign_node(&key, node, None, now, days)
     }
 
-    /// The same for a join token. The certificate records `now`, so that a ban refuses it only if the ban is later.
+    /// Issues a node certificate for a join token. It records `now`, so that only a later ban
+    /// applies to it.
     ///
     /// # Errors
-    /// The library's error.
+    /// Key generation or signing fails.
     pub fn issue_joined(
         &self,
         node: &NodeName,
@@ -222,10 +223,10 @@ impl CertificateAuthority {
         self.sign_web(&key, names, now, days)
     }
 
-    /// The same for a key that exists.
+    /// Like `issue_web`, for an existing key.
     ///
     /// # Errors
-    /// [`PkiError::Key`], [`PkiError::Name`], or the library's error.
+    /// [`PkiError::Key`], [`PkiError::Name`], or signing fails.
     pub fn renew_web(
         &self,
         key: &str,

@@ -1,4 +1,4 @@
-//! Finds out whether a process still answers.
+//! Probes whether the process at the other end of a connection is alive.
 
 use std::time::Duration;
 
@@ -8,10 +8,9 @@ use tokio::time::timeout;
 
 use super::frames::read_frame;
 
-/// How long a process may take to answer a probe.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether the process at the other end answers now, on any of these connections.
+/// Returns whether the peer responds to a probe on any of these connections.
 pub(super) async fn any_responds(connections: &[Connection]) -> bool {
     let mut probes = tokio::task::JoinSet::new();
     for connection in connections {

@@ -1,9 +1,9 @@
-//! Questions of one node's application to that of another, and their answers.
+//! Peer queries: request-response exchanges between the servers on two nodes.
 //!
-//! Each question has a stream of its own on the link, so a large answer delays nothing else. Question and answer are
-//! sealed, signed and limited as the batches of the engine are. Promises: whoever asks gets an answer, or an error within
-//! the time that it allows; a panic of the network does not reach the application; what a node does not answer in time
-//! costs it nothing later.
+//! Each query has its own stream, so a large response delays nothing else. Both directions are
+//! sealed, signed and size-limited like the engine's batches. The caller gets a response or an
+//! error within its timeout, and is shielded from panics in the network. A query that times out
+//! leaves no state behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,19 +27,19 @@ use super::peers::PeerIdentity;
 use super::probe::PROBE_TIMEOUT;
 use super::shared::NetworkState;
 
-/// How long the application may take for an answer.
+/// How long the server may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why there is no answer.
+/// Why a peer query failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerQueryError {
     /// There is no link to the node.
     #[error("it cannot be reached")]
     NoLink,
-    /// The question, or its answer, is larger than a link carries.
+    /// The query is larger than a link can carry.
     #[error("the question is too large")]
     TooLarge,
-    /// The link broke, or the node refused to answer.
+    /// The link broke, or the node did not accept the query.
     #[error("it did not answer")]
     Refused,
     /// The node took too long.
@@ -47,7 +47,7 @@ pub enum PeerQueryError {
     Timeout,
 }
 
-/// What seals and opens on one link.
+/// The keys and identities for queries on one link.
 #[derive(Clone)]
 pub(super) struct QueryEndpoint {
     pub(super) shared: Arc<NetworkState>,
@@ -66,7 +66,8 @@ impl QueryEndpoint {
             incarnation: me.incarnation,
             receiver: &self.peer.member.node,
             lane: Lane::Bulk,
-            // QUIC repeats nothing, and the envelope opens only on this link.
+            // No replay protection is needed: QUIC does not duplicate data, and the envelope is
+            // bound to this link.
             sequence: 0,
             nonce: clock::nonce().ok()?,
             link: &self.peer.link,
@@ -103,7 +104,8 @@ impl QueryEndpoint {
         }
     }
 
-    /// Answers what the other end asks, and its probes, until the connection closes. QUIC limits how many streams it opens.
+    /// Serves the peer's queries and probes until the connection closes. QUIC limits the number of
+    /// concurrent streams.
     pub(super) async fn serve(self, connection: Connection) {
         let mut tasks = JoinSet::new();
         while let Ok((mut send, mut receive)) = connection.accept_bi().await {
@@ -155,7 +157,6 @@ async fn echo(send: &mut SendStream) -> Option<()> {
     send.finish().ok()
 }
 
-/// Asks the application of another node.
 pub(super) async fn query_peer(
     shared: &Arc<NetworkState>,
     node: &NodeName,

@@ -7,9 +7,8 @@ use bytes::Bytes;
 use castor_proto::limits::{MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 use tokio::sync::Notify;
 
-/// Most messages waiting in one lane to one peer.
 const MAX_QUEUED_MESSAGES: usize = 16_384;
-/// Most bytes waiting in one lane to one peer (8 MiB).
+/// 8 MiB.
 const MAX_QUEUED_BYTES: usize = 8 << 20;
 
 /// The queue is full: the peer, or the network to it, is slower than this node.
@@ -41,7 +40,7 @@ impl LaneQueue {
         state.messages.push_back(message);
         let first = state.messages.len() == 1;
         drop(state);
-        // One writer takes everything that has gathered by then; the others sleep on.
+        // Wake only one writer, which takes everything queued by then.
         if first {
             self.ready.notify_one();
         }
@@ -73,7 +72,7 @@ impl LaneQueue {
         }
         state.bytes -= bytes;
         let batch = state.messages.drain(..count).collect();
-        // The remaining messages do not wait until this batch is written.
+        // Wake another writer for the remaining messages.
         if !state.messages.is_empty() {
             self.ready.notify_one();
         }

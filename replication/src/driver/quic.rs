@@ -1,10 +1,10 @@
-//! The UDP socket and QUIC settings under all links.
+//! The UDP socket and QUIC settings of all links.
 //!
-//! Promises: one port for outgoing and incoming calls; a peer that vanishes is noticed after 5 s at
-//! the latest (keep-alive every second), a restarted one at once: the keys of stateless resets and
-//! of connection ids are derived from the cluster key and the node's name, so a new process can
-//! reset the connections of its predecessor. No migration, no early data, and a limit for every
-//! quantity.
+//! One port serves outgoing and incoming connections. A vanished peer is detected within 5 s, with
+//! a keep-alive every second. A restarted peer is detected at once: the keys for stateless resets
+//! and connection ids are derived from the cluster key and the node name, so a new process can
+//! reset its predecessor's connections. Migration and early data are disabled, and all buffers are
+//! bounded.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -32,18 +32,18 @@ use crate::driver::panic_guard::PanicFuse;
 use crate::driver::socket::{CountingSocket, KnownAddresses};
 use crate::driver::tls::{IdentityError, NodeIdentity};
 
-/// Codes that tell the peer why a connection is closed.
+/// The close code for a node that is shutting down.
 pub(super) const CODE_LEAVING: VarInt = VarInt::from_u32(0);
 /// The hello was refused; the answer on the stream says why.
 pub(super) const CODE_REFUSED: VarInt = VarInt::from_u32(1);
 /// A newer link of the same process took its place.
 pub(super) const CODE_REPLACED: VarInt = VarInt::from_u32(2);
-/// Something on it violated the protocol.
+/// The peer violated the protocol.
 pub(super) const CODE_PROTOCOL: VarInt = VarInt::from_u32(3);
 /// The other node has to make the connection.
 pub(super) const CODE_CALL_BACK: VarInt = VarInt::from_u32(4);
 
-/// Questions of one peer that are answered at the same time.
+/// The number of concurrent queries per peer.
 const MAX_CONCURRENT_QUERIES: usize = 12;
 /// A silent connection is given up after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,31 +52,37 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Round trip assumed before the first measurement; the library's 333 ms would make lost handshakes
 /// slow.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
-/// Largest datagram tried, in bytes: on loopback and on networks with jumbo frames, a fill then takes a
-/// quarter of the packets. Probes find out what the network path does not carry. Ten such datagrams, which
-/// the library sends at once, stay within the 64 KiB of one system call.
+/// The upper bound for MTU discovery. On loopback and with jumbo frames, a bootstrap then needs a
+/// quarter of the packets. Ten such datagrams, which quinn sends at once, fit into the 64 KiB of
+/// one system call.
 const MAX_DATAGRAM_BYTES: u16 = 6_000;
-/// Most unread bytes of one stream (1 MiB): two full batches, so a lane whose reader is behind
-/// makes its writer wait and gather.
+/// The receive window of a stream (1 MiB). It holds two full batches, so a slow reader makes the
+/// writer wait and batch.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// Most unread bytes, and most unacknowledged bytes, of one connection (24 MiB): more than all streams of
-/// all lanes together can have under way, so that a lane that waits never delays another one, or gossip.
+/// The send and receive window of a connection (24 MiB). It exceeds the sum of the lanes' stream
+/// windows, so a stalled lane never blocks another lane or gossip.
 const CONNECTION_WINDOW: u32 = 24 << 20;
-/// This many packets may arrive before QUIC acknowledges them. Fewer are acknowledged after 25 ms, at once when one is
-/// missing, and together with any packet in the other direction. A separate acknowledgement would wake a node that has
-/// nothing to do with it: a request that waits needs the engine's answer, not QUIC's. On a path so bad that fewer packets
-/// may be under way, down to the four of `window.rs`, a window that arrives whole waits for the 25 ms. That is accepted:
-/// the library asks the peer once per connection, so the number cannot follow the window; a smaller number or a shorter
-/// wait means more packets on every good path; and a floor of twice as many packets exceeds the short queue of a slow
-/// line (16 KiB in `narrow.rs`), which is what makes the floor give way. Where it does, more than one packet in four is
-/// missing, and packets behind a missing one are acknowledged at once.
+/// The number of packets that may arrive before QUIC sends an ACK. Fewer are acknowledged after 25
+/// ms, immediately after a loss, or along with any outgoing packet. A separate ACK would wake the
+/// sender for nothing, since a waiting request needs the engine's response.
+///
+/// On a path so bad that the window is below this threshold (down to four packets, see
+/// `congestion.rs`), a window that arrives intact waits for the 25 ms. The alternatives are worse:
+///
+/// - Quinn negotiates the threshold once per connection, so it cannot follow the window.
+/// - A lower threshold or delay costs more packets on every good path.
+/// - A minimum window of twice the size overflows the short queue of a slow path (16 KiB in
+///   `congestion_tests.rs`).
+///
+/// The window is that small only when more than one packet in four is lost, and losses trigger
+/// immediate ACKs.
 const ACK_THRESHOLD: u32 = 8;
-/// Streams that a peer may have open: those of its lanes, and 40 for gossip, which opens one for each message. A
-/// smaller number would cost more packets than gossip itself: each time an eighth of the streams is used up, new
-/// ones are announced in a packet that has to be acknowledged.
+/// The lanes' streams, plus 40 for gossip, which opens one per message. A lower limit would cost
+/// more packets than gossip itself, because new stream credit is sent, and acknowledged, whenever
+/// an eighth is used up.
 const MAX_UNI_STREAMS: u32 = FAST_LANE_STREAMS as u32 + 2 + 40;
 
-/// Streams for questions of the application, and for probes, that a peer may have open.
+/// Streams for peer queries and probes.
 const MAX_BIDI_STREAMS: u32 = MAX_CONCURRENT_QUERIES as u32 + 4;
 
 /// Binds the peer port and starts QUIC on it.
@@ -217,8 +223,8 @@ impl EndpointKeys {
     }
 }
 
-/// A secret from the handshake that only the two ends of a connection know; `None` once the other end has
-/// violated TLS.
+/// Exports a secret from the TLS session that only the two ends know. Returns `None` if the session
+/// has failed.
 pub(super) fn export_link_secret(connection: &Connection) -> Option<LinkSecret> {
     let mut secret = [0; 32];
     let exported = connection.export_keying_material(&mut secret, b"castor link v1", b"");

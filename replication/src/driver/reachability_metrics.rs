@@ -1,4 +1,4 @@
-//! Metrics of what this node reaches: members, seeds and the MFA quorum.
+//! Metrics on the reachability of members, seeds and the MFA quorum.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -39,7 +39,7 @@ impl DynamicGauges {
             current.insert(labels);
         }
         for labels in stale {
-            // Refused only when there is no such series.
+            // Fails only if the series does not exist.
             self.gauges.remove_label_values(&labels).ok();
         }
     }

@@ -1,8 +1,8 @@
-//! Reads everything that a peer sends on a connection, lanes and gossip, until it closes.
+//! Reads the lanes and gossip streams of a connection until it closes.
 //!
-//! Promises: data from an earlier connection of the same process is read to its end first, so that a connection can be
-//! replaced without losing or reordering anything; data that had arrived when the peer closed is still read; a stream
-//! that violates the protocol closes the connection, and is counted.
+//! An earlier connection of the same process is read to its end first, so a connection can be
+//! replaced without loss or reordering. Data that arrived before the peer closed is still read. A
+//! protocol violation is counted and closes the connection.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,8 +32,8 @@ const KIND_TIMEOUT: Duration = Duration::from_secs(5);
 const MENTION_INTERVAL: Duration = Duration::from_secs(30);
 
 impl InboundLink {
-    /// Waits until every lane has been read to its end, or nothing more can come. Returns whether that was so
-    /// in time.
+    /// Waits until every lane has been read to its end or the connection is gone. Returns false on
+    /// timeout.
     pub(super) async fn read_to_end(&mut self, limit: Duration) -> bool {
         let streams: usize = Lane::ALL.iter().map(|lane| lane.stream_count()).sum();
         let read = self.progress.wait_for(|progress| progress.ended >= streams);
@@ -41,14 +41,14 @@ impl InboundLink {
         timeout(limit, read).await.is_ok()
     }
 
-    /// Waits until the peer has opened a lane, which it does once it has accepted this node. `false` when it never will.
+    /// Waits until the peer opens a lane, which shows that it has accepted this node. Returns false
+    /// if the connection closes first.
     pub(super) async fn wait_for_first_lane(&mut self) -> bool {
         let opened = self.progress.wait_for(|progress| progress.opened > 0);
         opened.await.is_ok()
     }
 }
 
-/// Reads one connection.
 pub(super) struct ConnectionReader {
     shared: Arc<NetworkState>,
     connection: Connection,
@@ -63,7 +63,7 @@ pub(super) struct ConnectionReader {
     lanes: [usize; Lane::ALL.len()],
 }
 
-/// What a task of a connection has to report.
+/// The result of a task that reads one stream.
 enum StreamEvent {
     /// A stream and the kind that its first byte names.
     Opened(u8, RecvStream),
@@ -74,7 +74,8 @@ enum StreamEvent {
 }
 
 impl ConnectionReader {
-    /// Records that this process sends on this connection from now on. `None` when there is no space for another name.
+    /// Registers the connection on which the peer now sends. Returns `None` if the member limit is
+    /// reached.
     pub(super) fn open(
         shared: &Arc<NetworkState>,
         connection: &Connection,
@@ -102,7 +103,7 @@ impl ConnectionReader {
         })
     }
 
-    /// What other tasks may know of this connection.
+    /// Returns a handle through which other tasks observe this connection.
     pub(super) fn incoming(&self) -> InboundLink {
         InboundLink {
             connection: self.connection.clone(),

@@ -1,10 +1,9 @@
-//! Members that an operator has removed: nodes tell each other of them by gossip.
+//! Spreads an operator's removal of a member by gossip.
 //!
-//! The node on which the operator removed a member publishes the removed incarnation under a key of its own, for
-//! as long as a dead node would have been remembered anyway. Promises: every node that this one meets while it
-//! runs learns of the removal, even one that was away; the removal of an incarnation that is alive has no effect,
-//! and its publisher withdraws it. A node publishes at most [`MAX_MEMBERS`] removals; a new one replaces the
-//! oldest.
+//! The node on which the removal was made publishes the removed incarnation for as long as a dead
+//! node would be remembered. Every node that it meets in that time receives the removal, even one
+//! that was down. The removal of a live incarnation has no effect and is withdrawn. A node
+//! publishes at most [`MAX_MEMBERS`] removals, dropping the oldest first.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Notices nodes that start again and again, so that the other nodes can name them in the log.
+//! Detects peers in a crash loop, and logs a warning about them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use castor_proto::ids::NodeName;
 use tokio::time::Instant;
 
-/// More starts than this within [`WINDOW`] are not explained by upgrades and reboots.
+/// Upgrades and reboots do not explain this many starts within [`WINDOW`].
 const WARN_AFTER_STARTS: usize = 5;
 const WINDOW: Duration = Duration::from_secs(600);
 
-/// Starts of each node; as many names as there are members.
+/// The start of the current window and the number of starts in it, per node.
 #[derive(Debug, Default)]
 pub(super) struct RestartTracker(BTreeMap<NodeName, (Instant, usize)>);
 
 impl RestartTracker {
-    /// Notes that a node has a new incarnation, and warns, once in [`WINDOW`], when that happens often. Returns
-    /// whether it warned.
+    /// Records a new incarnation of a node, and warns at most once per [`WINDOW`]. Returns whether
+    /// it warned.
     pub(super) fn record(&mut self, node: &NodeName, now: Instant) -> bool {
         self.0
             .retain(|_, (since, _)| now.duration_since(*since) < WINDOW);

@@ -1,9 +1,10 @@
-//! Finds the other nodes: resolves the configured seeds again and again, calls them, and reports those that have not
-//! answered.
+//! Resolves the configured seeds periodically, dials them, and reports those that have not
+//! responded.
 //!
-//! This node's own addresses do not count as answers, so a name that stands for all nodes does not make the first one
-//! believe that it is alone. Names are resolved every second until a peer is linked, and then every ten seconds. A slow
-//! look-up delays nothing else. The name at which peers reach this node is followed in the same way.
+//! This node's own addresses do not count as responses, so a name that resolves to all nodes does
+//! not make the first one assume that it is alone. Names are resolved every second until a peer is
+//! linked, and then every ten seconds. A slow lookup blocks nothing else. This node's advertised
+//! name is refreshed in the same way.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(35);
 /// A seed that has not answered after this time is logged.
 const LOG_AFTER: Duration = Duration::from_secs(3);
-/// A name that stands for this node alone may be a stale answer of a DNS cache, but not for longer than this.
+/// A name that resolves only to this node may be a stale DNS cache entry for up to this long.
 const MAX_DNS_CACHE_AGE: Duration = Duration::from_secs(60);
 
 /// Resolves the seeds, calls them, and reports which have never answered.
@@ -157,7 +158,7 @@ impl ResolvedName {
         }
     }
 
-    /// Whether DNS has not answered about it yet. An IP address needs no look-up.
+    /// Returns whether the first DNS lookup is still pending. An IP address needs none.
     fn is_resolving(&self) -> bool {
         let is_name = self.text.parse::<SocketAddr>().is_err();
         is_name && self.addresses.is_empty() && self.last_error.is_none()
@@ -186,8 +187,8 @@ impl ResolvedName {
     }
 }
 
-/// What the engine must know about the seeds, and those that have not answered. With `may_be_alone`, a name that stands
-/// for this node alone needs no answer.
+/// Returns the seed status for the engine, and the seeds that have not responded. With
+/// `may_be_alone`, a name that resolves only to this node needs no response.
 fn seed_status(
     shared: &NetworkState,
     seeds: &[ResolvedName],
@@ -218,7 +219,8 @@ fn seed_status(
     let ipv4_count = all.iter().filter(|addr| addr.is_ipv4()).count();
     let unresolved = seeds.iter().filter(|seed| seed.addresses.is_empty());
     let nodes = ipv4_count.max(all.len() - ipv4_count) + unresolved.count();
-    // Another cluster may have taken over a remembered address. That matters only if the seeds tell nothing.
+    // Another cluster may have taken over a remembered address. Its refusal matters only if the
+    // seeds do not resolve to other nodes.
     let are_seeds_known = !all.is_empty() && seeds.iter().all(|seed| !seed.addresses.is_empty());
     let is_outdated = |addr: &SocketAddr| {
         are_seeds_known && shared.config.last_addresses.contains(addr) && !all.contains(addr)
@@ -235,7 +237,7 @@ fn seed_status(
     (seeds, unreachable)
 }
 
-/// Why a seed with these addresses of other nodes has not answered; `None` if it has.
+/// Returns why a seed with these peer addresses has not responded, or `None` if it has.
 fn find_problem(registry: &LinkRegistry, addresses: &[SocketAddr]) -> Option<SeedProblem> {
     // One address family is enough: the other may lead to the same nodes over a network that does not exist.
     let all_responded = |ipv4| {

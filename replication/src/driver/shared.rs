@@ -1,4 +1,4 @@
-//! What the tasks of a network share. It knows none of them.
+//! The state that all network tasks share. It depends on none of them.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ pub struct MemberInfo {
     pub member: Member,
     /// Its start time.
     pub generation: WallMs,
-    /// The address at which it says it can be reached.
+    /// Its advertised address.
     pub address: SocketAddr,
     /// Whether the failure detector believes it alive.
     pub alive: bool,
@@ -49,16 +49,16 @@ pub struct MemberInfo {
     pub zone: Option<ZoneName>,
     /// The wire versions it speaks, as text.
     pub wire: Option<String>,
-    /// What it publishes about its time.
+    /// Its published clock state.
     pub clock: Option<HostClock>,
-    /// What it publishes about the cluster's upgrade.
+    /// Its published upgrade state.
     pub upgrade: UpgradeState,
 }
 
 /// A message of gossip and the advertised address of its sender.
 pub(super) type ReceivedGossip = (SocketAddr, ChitchatMessage);
 
-/// The identity in force, ready for calls.
+/// The TLS configuration and signing key of the current certificate.
 pub(super) struct LinkCredentials {
     pub(super) client: ClientConfig,
     pub(super) server: Arc<ServerConfig>,
@@ -66,7 +66,6 @@ pub(super) struct LinkCredentials {
     pub(super) installation: Option<String>,
 }
 
-/// What all tasks of a network share.
 pub(super) struct NetworkState {
     pub(super) me: Member,
     pub(super) config: NetworkConfig,
@@ -85,7 +84,7 @@ pub(super) struct NetworkState {
     pub(super) upgrade: watch::Sender<UpgradeState>,
     pub(super) stop: watch::Sender<bool>,
     pub(super) gossip_in: mpsc::Sender<ReceivedGossip>,
-    /// Addresses that nobody calls yet.
+    /// New addresses that need a dialer.
     pub(super) dial_queue: mpsc::Sender<SocketAddr>,
     /// Addresses to gossip with at once, because a link to them has come up.
     pub(super) gossip_now: mpsc::Sender<SocketAddr>,
@@ -93,12 +92,11 @@ pub(super) struct NetworkState {
     pub(super) last_heard: LastHeard,
     /// The start time by which gossip knows this process; rises when gossip starts again.
     pub(super) generation: AtomicU64,
-    /// The newest version of what this process publishes by gossip.
+    /// The latest version of this process's gossip state.
     pub(super) gossip_version: AtomicU64,
     pub(super) process_filter: Mutex<ProcessFilter>,
     /// Blown when one of the network's tasks panics.
     pub(super) fuse: PanicFuse,
-    /// The removed members that this node tells its peers of.
     pub(super) removals: watch::Sender<PublishedRemovals>,
     pub(super) events: mpsc::Sender<NetEvent>,
     pub(super) sequences: [AtomicU64; Lane::ALL.len()],
@@ -117,8 +115,8 @@ impl NetworkState {
         *self.advertise.borrow()
     }
 
-    /// The wire versions that this node speaks now: none of an older release once the upgrade is
-    /// finished.
+    /// Returns the wire versions that this node accepts. Once the upgrade is finished, that is only
+    /// the newest.
     pub(super) fn wire_versions(&self) -> VersionRange {
         self.wire_versions_in(*self.upgrade.borrow())
     }
@@ -144,17 +142,17 @@ impl NetworkState {
         let _ = upgrades.wait_for(is_obsolete).await;
     }
 
-    /// Has this address called from now on, unless it is being called already.
+    /// Starts a dialer for this address, unless it has one.
     pub(super) fn dial(&self, address: SocketAddr) {
         let address = canonical(address);
         let is_own = address == self.advertise() || address.port() == 0;
         if !is_own && self.registry().track_address(address, clock::instant()) {
-            // There is a place for each address that the registry takes.
+            // The queue has room for every address that the registry accepts.
             let _ = self.dial_queue.try_send(address);
         }
     }
 
-    /// Has this address called now, because a peer is there.
+    /// Dials this address immediately, skipping any backoff.
     pub(super) fn dial_now(&self, address: SocketAddr) {
         self.dial(address);
         self.registry()
@@ -172,8 +170,9 @@ impl NetworkState {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One counter per lane for all peers: the numbers rise for each of them, even across links. The
-    /// remainder of a number divided by [`FAST_LANE_STREAMS`] tells which stream of the fast lane it is for.
+    /// Returns the next envelope sequence number. A lane has one counter for all peers, so the
+    /// numbers increase even across reconnects. The remainder modulo [`FAST_LANE_STREAMS`]
+    /// identifies the stream of the fast lane.
     pub(super) fn next_sequence(&self, lane: Lane, part: usize) -> u64 {
         let next = self.sequences[lane as usize].fetch_add(1, Ordering::Relaxed) + 1;
         next * FAST_LANE_STREAMS as u64 + part as u64
@@ -200,8 +199,8 @@ impl NetworkState {
         }
     }
 
-    /// Whether to log a refusal for this reason: one line in five seconds, so that a stranger cannot
-    /// fill the log. Every refusal is counted.
+    /// Limits logging to one line per reason every five seconds, so that an attacker cannot flood
+    /// the log. Metrics still count every refusal.
     pub(super) fn should_log(&self, reason: &'static str) -> bool {
         let now = clock::instant();
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);

@@ -18,12 +18,13 @@ use quinn_proto::{ConnectionId, ConnectionIdGenerator, HashedConnectionIdGenerat
 
 use crate::driver::link_metrics::LinkMetrics;
 
-/// An address with IPv4 in its own form: a socket for both kinds reports it mapped into IPv6.
+/// Converts an IPv4-mapped IPv6 address, as a dual-stack socket reports it, to plain IPv4.
 pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Addresses of peers: a stateless reset from one of them only looks like such a datagram.
+/// The addresses of peers. Their datagrams are not counted, because a stateless reset looks like
+/// junk.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownAddresses(Arc<RwLock<HashSet<SocketAddr>>>);
 

@@ -27,8 +27,8 @@ use super::tls::NodeIdentity;
 use super::{Clock, EventLoopParts, ReplicationHandle, clock, fresh_incarnation};
 use crate::engine;
 
-/// Most threads besides that of the event loop: they open large batches, one for each lane of a peer,
-/// and look up the names of seeds, which may take long and must not delay the batches.
+/// Blocking threads open large batches, one per lane and peer, and resolve seed names. There must
+/// be enough that slow lookups do not delay batches.
 const MAX_BLOCKING_THREADS: usize = 96;
 
 /// Settings of a node's replication.
@@ -60,10 +60,10 @@ impl std::fmt::Debug for ReplicationSettings {
 }
 
 impl ReplicationSettings {
-    /// A new incarnation of the node: its network and its engine.
+    /// Builds the network and engine parameters for a new incarnation.
     ///
     /// # Errors
-    /// The operating system gives no random numbers.
+    /// The system's random source fails.
     pub fn into_parts(self) -> io::Result<(NetworkConfig, EventLoopParts)> {
         let me = Member {
             node: self.node,
@@ -91,9 +91,9 @@ impl ReplicationSettings {
     }
 }
 
-/// The same on every node of a cluster and for all time, so that states can be compared. It keeps
-/// outsiders from preparing colliding states for a cluster that they do not know; it protects no
-/// secret.
+/// Derives the key for state digests. It must be the same on all nodes and must never change. It
+/// protects no secret, and only keeps outsiders from preparing colliding states for a cluster that
+/// they do not know.
 fn digest_key(cluster: &str) -> [u8; 32] {
     blake3::derive_key("castor 2026-11 state digests v1", cluster.as_bytes())
 }
@@ -132,21 +132,22 @@ impl std::fmt::Debug for Cluster {
 }
 
 impl Cluster {
-    /// Starts the thread; returns when the port is bound and the seeds are being called.
+    /// Starts the replication thread. Returns once the port is bound and the seeds are being
+    /// dialed.
     ///
     /// # Errors
-    /// [`ClusterStartError`]; nothing is left running then.
+    /// [`ClusterStartError`]. Nothing is left running.
     pub async fn start(settings: ReplicationSettings) -> Result<Self, ClusterStartError> {
         let identity = Arc::clone(&settings.identity);
         let (config, parts) = settings.into_parts()?;
         Self::run(config, identity, parts).await
     }
 
-    /// The same with all parts given. When one of them panics, replication starts again in this process: as a
-    /// new incarnation, with the tickets that the last one had, behind the same handle.
+    /// Like `start`, with explicit parts. After a panic, replication restarts within this process
+    /// as a new incarnation, keeping its tickets and its handle.
     ///
     /// # Errors
-    /// [`ClusterStartError`]; nothing is left running then.
+    /// [`ClusterStartError`]. Nothing is left running.
     pub async fn run(
         config: NetworkConfig,
         identity: Arc<NodeIdentity>,
@@ -187,12 +188,12 @@ impl Cluster {
         })
     }
 
-    /// What requests use.
+    /// Returns the handle through which requests use replication.
     pub fn handle(&self) -> &ReplicationHandle {
         &self.handle
     }
 
-    /// The network, for changes to a running node.
+    /// Returns the handle for peer queries and certificate changes.
     pub fn network(&self) -> &Arc<NetworkHandle> {
         &self.network
     }
@@ -209,14 +210,14 @@ impl Cluster {
         network.as_ref().map_or_else(Vec::new, |n| n.links())
     }
 
-    /// The address that peers are told.
+    /// Returns the address that this node advertises.
     pub fn advertise(&self) -> SocketAddr {
         let network = self.network.network.load();
         network.as_ref().map_or(self.address, |n| n.advertise())
     }
 
-    /// Sends what is queued, says goodbye and ends the thread. Drain the node first if nothing may
-    /// be lost.
+    /// Flushes the queues, closes the links and stops the thread. Drain the node first to avoid
+    /// losing tickets.
     pub async fn shutdown(self) {
         // An error means that the thread has ended by itself.
         self.stop.send(()).ok();
@@ -224,7 +225,8 @@ impl Cluster {
     }
 }
 
-/// The network of the present incarnation, and the certificate that this one and the next ones use.
+/// A handle to the current incarnation's network and certificate. It stays valid across restarts of
+/// replication.
 pub struct NetworkHandle {
     network: ArcSwapOption<Network>,
     identity: ArcSwap<NodeIdentity>,
@@ -237,7 +239,7 @@ impl std::fmt::Debug for NetworkHandle {
 }
 
 impl NetworkHandle {
-    /// Asks the application of another node.
+    /// Sends a query to another node.
     ///
     /// # Errors
     /// [`PeerQueryError`].
@@ -265,10 +267,10 @@ impl NetworkHandle {
             .collect()
     }
 
-    /// A renewed certificate; see [`Network::set_identity`].
+    /// Switches to a renewed certificate; see [`Network::set_identity`].
     ///
     /// # Errors
-    /// The old one stays in force.
+    /// The certificate is unusable or for another node. The old one stays in use.
     pub fn set_identity(&self, identity: Arc<NodeIdentity>) -> Result<(), NetworkError> {
         if let Some(network) = &*self.network.load() {
             network.set_identity(&identity)?;
@@ -280,7 +282,7 @@ impl NetworkHandle {
 
 /// How a run of the network and the engine ended.
 enum RunOutcome {
-    /// It was asked to stop, or no handle is left that could ask for anything.
+    /// Shutdown was requested, or all handles were dropped.
     Stopped,
     /// The engine panicked, or could not start.
     EngineFailed(String),
@@ -290,14 +292,14 @@ enum RunOutcome {
     ClockOverruled,
 }
 
-/// The thread: one run after the other, until it is asked to stop.
+/// Runs the network and the engine on the replication thread, and restarts them until shutdown.
 struct Supervisor {
     config: NetworkConfig,
     inbox: EngineInbox,
     metrics: LinkMetrics,
     handle: Arc<NetworkHandle>,
     stopping: oneshot::Receiver<()>,
-    /// Waits for the first run to begin.
+    /// Receives the result of the first start.
     started: Option<oneshot::Sender<Result<SocketAddr, ClusterStartError>>>,
 }
 
@@ -356,7 +358,8 @@ impl Supervisor {
         }
     }
 
-    /// The next run is a new incarnation: no node may take it for the one that has forgotten its votes (rule 1).
+    /// Makes the next run a new incarnation, so that peers do not confuse it with the one whose
+    /// votes are lost (rule 1).
     fn next_incarnation(&mut self) -> io::Result<()> {
         let incarnation = fresh_incarnation()?;
         self.config.me.incarnation = incarnation;

@@ -1,10 +1,11 @@
-//! Mutual TLS 1.3 for the peer port, against the cluster's own authority.
+//! Mutual TLS 1.3 for the peer port, verified against the cluster CA.
 //!
-//! A node's certificate has an Ed25519 key, which also signs its envelopes, and two names: the
-//! cluster's, which peers expect when they call (at first they know only an address), and its own,
-//! which the hello must repeat. Promises: every problem with the three PEM files is found before the
-//! port is bound, and the error says what to do; the provider is passed explicitly; there is no early
-//! data and no session resumption, so every link verifies certificates again.
+//! A node's certificate has an Ed25519 key, which also signs its envelopes, and two names. Dialing
+//! peers verify the cluster's name, since at first they know only an address. The node's own name
+//! must match its hello.
+//!
+//! The three PEM files are validated before the port is bound. Early data and session resumption
+//! are disabled, so every link verifies the certificates.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub enum IdentityError {
     /// The key file has no private key.
     #[error("the key file holds no PEM private key; `castor pki issue` makes one")]
     NoKey,
-    /// The authority file has no certificate.
+    /// The CA file has no certificate.
     #[error("the CA file holds no PEM certificate; `castor pki init` makes one")]
     NoCa,
     /// A PEM section is not a certificate.
@@ -66,7 +67,7 @@ pub enum IdentityError {
         /// Whole hours until then.
         hours: u64,
     },
-    /// Another authority signed it.
+    /// Another CA signed the certificate.
     #[error("the certificate was not issued by the cluster CA in the CA file")]
     WrongCa,
     /// The certificate lacks a name that it needs.
@@ -85,7 +86,7 @@ pub enum IdentityError {
     Unusable(String),
 }
 
-/// The name by which peers call the nodes of a cluster.
+/// Returns the server name that dialing peers expect of every node in a cluster.
 #[must_use]
 pub fn cluster_host(cluster: &str) -> String {
     format!("{cluster}.castor.internal")
@@ -111,7 +112,7 @@ pub(super) fn installation_host(cluster: &str, installation: &str) -> String {
     )
 }
 
-/// A node's certificate chain, key and cluster authority, checked against each other.
+/// A node's certificate chain, key and cluster CA, validated against each other.
 pub struct NodeIdentity {
     cluster: String,
     node: NodeName,
@@ -267,7 +268,7 @@ pub struct IdentityPem<'a> {
     pub certificate: &'a [u8],
     /// Its private key (PKCS#8).
     pub key: &'a [u8],
-    /// The cluster authority; several during a change of authority.
+    /// The cluster CA's certificate, or several during a CA rotation.
     pub ca: &'a [u8],
 }
 
@@ -367,8 +368,8 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityErro
         .map_err(|error| IdentityError::Unreadable(error.to_string()))
 }
 
-/// Checks that the chain leads to an authority and that the certificate may be used in both
-/// directions.
+/// Checks that the chain leads to one of the CAs, and that the certificate is valid for both server
+/// and client authentication.
 fn verify_chain(
     chain: &[CertificateDer<'_>],
     cas: &[CertificateDer<'_>],

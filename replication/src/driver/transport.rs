@@ -1,4 +1,4 @@
-//! The interface below the event loop: moves messages and reports which nodes are there.
+//! The interface below the event loop, which delivers messages and reports links and members.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use castor_proto::version::WireVersion;
 
 use crate::engine::{GossipMember, HostClock, SeedStatus, UpgradeState};
 
-/// What a transport reports.
+/// An event that a transport reports to the event loop.
 #[derive(Debug)]
 pub enum NetEvent {
-    /// The link to this member answers hellos.
+    /// The link to this member has completed its hello.
     LinkUp(Member),
     /// The agreed wire version of the link that has just come up.
     WireNegotiated(Member, WireVersion),
@@ -24,18 +24,18 @@ pub enum NetEvent {
     Gossip(Vec<GossipMember>),
     /// So many envelopes of this member were refused for this reason that it must be fenced.
     Violation(Member, &'static str),
-    /// Another node says that its operator has removed this member.
+    /// Another node reports that an operator has removed this member.
     Removed(Member),
-    /// News about the configured seeds.
+    /// The current state of the configured seeds.
     Seeds(SeedStatus),
     /// The transport cannot continue; the process must exit with this message.
     Fatal(String),
 }
 
-/// Moves messages; may lose them.
+/// Delivers messages to peers on a best-effort basis.
 pub trait Transport: Send + 'static {
-    /// Sends messages, in order per lane. Never blocks: a message for which there is no space is
-    /// dropped and counted, and the engine repeats what matters.
+    /// Queues messages on their lanes without blocking. If a queue is full, the message is dropped
+    /// and counted, and the engine retries where necessary.
     fn send(&mut self, to: &Member, messages: Vec<PeerMessage>);
 
     /// Reports that the engine refused a message of this member.
@@ -51,7 +51,7 @@ pub trait Transport: Send + 'static {
     /// are refused.
     fn set_upgrade(&mut self, upgrade: UpgradeState);
 
-    /// An operator has removed this member here, and the other nodes have to be told.
+    /// Announces to the other nodes that an operator has removed this member.
     fn announce_removal(&mut self, member: &Member);
 
     /// Sets the keys for everything that is sealed and opened from now on. A transport within one process seals nothing.

@@ -3,9 +3,9 @@
 /// A seed that has never answered this node, or not for a long time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnreachableSeed {
-    /// As it is configured.
+    /// The seed as written in the configuration.
     pub seed: String,
-    /// Why.
+    /// Why it is unreachable.
     pub problem: SeedProblem,
 }
 
@@ -24,7 +24,7 @@ pub enum SeedProblem {
 }
 
 impl SeedProblem {
-    /// Its name in metrics and in the status.
+    /// Returns the label used in metrics and status output.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unresolved => "unresolved",

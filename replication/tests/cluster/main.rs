@@ -43,7 +43,6 @@ impl ClusterFixture {
         self.start_with_wire_max(name, port, None).await
     }
 
-    /// A node whose wire version is capped.
     async fn start_with_wire_max(&self, name: &str, port: u16, wire_max: Option<u16>) -> Cluster {
         let node = NodeName::parse(name).unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], port));
@@ -72,7 +71,7 @@ impl ClusterFixture {
         NodeIdentity::from_pem(&identity, "test", node, wall_ms()).unwrap()
     }
 
-    /// Three nodes that know each other, ready.
+    /// Starts three nodes and waits until they are ready.
     async fn start_three(&mut self) -> Vec<Cluster> {
         let mut nodes = Vec::new();
         for name in ["node-a", "node-b", "node-c"] {
@@ -115,7 +114,7 @@ async fn wait_fully_meshed(nodes: &[&Cluster]) {
                 .peers
                 .iter()
                 .filter(|p| p.link && p.phase == Some(Phase::Ready));
-            // Gossip meets them later than the links do.
+            // Gossip lags behind the links.
             let alive = node.members().iter().filter(|member| member.alive).count();
             if [linked.count(), alive] != [nodes.len() - 1; 2] {
                 return false;
@@ -311,7 +310,7 @@ async fn check_mixed_versions(version: WireVersion) {
         ("node-c".to_owned(), version),
     ];
     assert_eq!(link_versions(&nodes[1]), expected);
-    // Sign in here, issue there, validate elsewhere.
+    // Log in, issue and validate on three different nodes.
     let mut ids = Vec::new();
     for index in 0..3 {
         let created = nodes[index].handle().create(session("ada")).await.unwrap();
@@ -325,8 +324,7 @@ async fn check_mixed_versions(version: WireVersion) {
         assert!(is_valid(&claimed));
         ids.push(id);
     }
-    // The node leaves; when it is back, with the newest version, it finds what has happened
-    // meanwhile.
+    // Restart the node with the current version. It must catch up on what it missed.
     let old = nodes.remove(0);
     let port = old.advertise().port();
     old.shutdown().await;

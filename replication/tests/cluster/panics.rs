@@ -16,7 +16,7 @@ use castor_replication::driver::{Cluster, EventLoopParts, NetworkConfig, fresh_i
 
 use crate::{ClusterFixture, is_valid, issue, session, wait_fully_meshed, wait_ready, wait_until};
 
-/// A socket that panics once when it is told to.
+/// A socket that panics once after `trigger` is set.
 struct PanickingSocket {
     socket: Arc<dyn AsyncUdpSocket>,
     trigger: Arc<AtomicBool>,
@@ -52,7 +52,7 @@ impl AsyncUdpSocket for PanickingSocket {
     }
 }
 
-/// A node on a socket that can panic.
+/// Starts a node on a socket that can be made to panic.
 async fn start_faulty_node(
     fixture: &ClusterFixture,
     name: &str,

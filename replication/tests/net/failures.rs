@@ -10,7 +10,7 @@ use castor_replication::engine::SeedStatus;
 
 use crate::fixture::{NetFixture, POLL_INTERVAL, TIMEOUT, TestProcess, key, name, stream_message};
 
-/// A silent link times out after 5 s. Whatever happens within this time has not waited for that.
+/// A silent link times out after 5 s, so anything faster than this did not rely on that timeout.
 const BEFORE_IDLE_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 #[test]
@@ -267,7 +267,7 @@ fn silent_seeds_are_counted() {
 fn refusing_seed_still_counts_as_silent() {
     let fixture = NetFixture::new("blue");
     let seed = fixture.start("n1", &[]);
-    // The same authority and the same name: only the keys differ.
+    // The same CA and cluster name, but different keys.
     let other = NetFixture {
         ring: std::sync::Arc::new(KeyRing::new(None, key(7), None).unwrap()),
         ..fixture
@@ -283,14 +283,14 @@ fn refusing_seed_still_counts_as_silent() {
             NetEvent::Seeds(SeedStatus { silent: 0, .. }) | NetEvent::LinkUp(_)
         )
     });
-    // A refusal because another process has the name is no answer either.
+    // A "name in use" refusal is not a response either.
     let mut duplicate = other.start("n2", &[node.address()]);
     duplicate.expect("fatal", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         NetEvent::Seeds(SeedStatus { silent: 0, .. }) => panic!("a refusal counted as an answer"),
         _ => None,
     });
-    // Here its own address does count.
+    // A seed that is the node's own address is not silent.
     let mut alone = start_self_seeded_node();
     alone.expect("no silent seed", TIMEOUT, |event| match event {
         NetEvent::Seeds(SeedStatus { silent: 0, .. }) => Some(()),

@@ -1,4 +1,4 @@
-//! A cluster of small stand-ins for processes: one runtime, one socket, one certificate each.
+//! Test processes, each with its own runtime, socket and certificate.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ pub(crate) fn key(id: u32) -> ClusterKey {
     ClusterKey::new(KeyId(id), [id as u8; 32].into(), 0)
 }
 
-/// What all nodes of a cluster have in common.
+/// The name, CA and key ring of a test cluster.
 pub(crate) struct NetFixture {
     pub(crate) cluster: String,
     pub(crate) ca: CertificateAuthority,
@@ -102,7 +102,7 @@ impl NetFixture {
         }
     }
 
-    /// Starts nodes that know the first one, and waits until everyone is linked to everyone.
+    /// Starts `count` nodes with the first as their seed, and waits for a full mesh.
     pub(crate) fn cluster(&self, count: usize) -> Vec<TestProcess> {
         let mut nodes: Vec<TestProcess> = Vec::new();
         for number in 1..=count {
@@ -144,7 +144,7 @@ impl TestProcess {
         self.network.advertise()
     }
 
-    /// The next event from which `wanted` returns a value; earlier ones are dropped.
+    /// Returns the first value that `matcher` extracts from an event. Earlier events are dropped.
     pub(crate) fn expect<T>(
         &mut self,
         description: &str,
@@ -230,7 +230,7 @@ impl TestProcess {
         );
     }
 
-    /// Messages from this member, until there are `count`.
+    /// Receives exactly `count` messages from this member.
     pub(crate) fn receive(&mut self, from: &Member, count: usize) -> Vec<PeerMessage> {
         let mut all = Vec::new();
         while all.len() < count {
@@ -311,7 +311,7 @@ pub(crate) fn runtime() -> &'static Runtime {
     })
 }
 
-/// A message that can be distinguished from others.
+/// Builds a numbered message for the fast lane.
 pub(crate) fn fast_message(number: u64) -> PeerMessage {
     PeerMessage::Ping {
         sent: number,

@@ -164,7 +164,7 @@ fn key_rotation_does_not_interrupt_links() {
     nodes[1].network.set_ring(ring(Some(key(1)), key(2), None));
     nodes[1].network.post(&from, &stream_message(3)).unwrap();
     assert_eq!(nodes[0].receive(&to, 1), [stream_message(3)]);
-    // A node that missed the change is refused with a reason that names the key, not with silence.
+    // A node that missed the rotation rejects the envelope and counts it as `unknown_key`.
     nodes[0].network.set_ring(ring(None, key(3), None));
     nodes[0].network.post(&to, &stream_message(4)).unwrap();
     nodes[1].expect_rejections("unknown_key", 1);

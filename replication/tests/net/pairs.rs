@@ -53,7 +53,6 @@ fn config(
     config
 }
 
-/// An address on which no process listens.
 fn unused_address() -> SocketAddr {
     UdpSocket::bind("127.0.0.1:0")
         .unwrap()
@@ -68,7 +67,7 @@ fn assert_linked(nodes: &mut [TestProcess; 2], connections: usize) {
     let [first, second] = nodes;
     first.wait_linked(&members[1]);
     second.wait_linked(&members[0]);
-    // A call to a node that is linked already makes another connection for a moment.
+    // Dialing an already linked node briefly opens an extra connection.
     let (deadline, mut since) = (Instant::now() + TIMEOUT, Instant::now());
     while since.elapsed() < Duration::from_millis(300) {
         let counts = [&*first, &*second].map(|node| node.network.connections());
@@ -150,7 +149,7 @@ fn upgraded_node_switches_to_shared_connection() {
     }
 }
 
-/// A node that came while the upgrade was being finished is not half linked, and does not continue
+/// A node that joins while the upgrade is being finished must neither stay half linked nor continue
 /// alone.
 #[test]
 fn finishing_upgrade_disconnects_and_stops_older_node() {
@@ -181,8 +180,8 @@ fn finishing_upgrade_disconnects_and_stops_older_node() {
     }
 }
 
-/// Somebody has installed a release that is too new on one host. That is a reason to stop only for a node that would start
-/// alone: not for one that serves, and not for one that another peer takes.
+/// One host runs a release that is too new. Its refusal must not stop a node that is serving, or
+/// that another peer accepts.
 #[test]
 fn too_new_peer_stops_only_nodes_that_would_start_alone() {
     let fixture = NetFixture::new("blue");
@@ -192,7 +191,7 @@ fn too_new_peer_stops_only_nodes_that_would_start_alone() {
     too_new.wire = VersionRange { min, max };
     let too_new = fixture.start_with(too_new);
     let peer = fixture.start("n3", &[]);
-    // After so many refusals it has been refused for longer than it takes to stop.
+    // This many refusals take longer than the grace period before a node stops.
     for (phase, has_peer, refusals) in [
         (Phase::Ready, false, Some(2)),
         (Phase::Empty, true, Some(4)),
@@ -218,7 +217,7 @@ fn too_new_peer_stops_only_nodes_that_would_start_alone() {
     }
 }
 
-/// Alone it would serve without any session, and sign out everybody whom the proxy sends to it.
+/// Otherwise it would serve without any sessions, and log out every user routed to it.
 #[test]
 fn node_that_skips_release_stops_and_reports_versions() {
     let fixture = NetFixture::new("blue");
@@ -327,11 +326,10 @@ fn both_certificates_are_renewed_at_once_under_load() {
     check_renewal(WireVersion::V2, 2, &[0, 1]);
 }
 
-/// What happens to the datagrams that a node sends.
+/// Counts, and optionally drops, the datagrams that a node sends.
 #[derive(Debug, Default)]
 struct SocketTap {
     sent: AtomicUsize,
-    /// They are lost.
     drop_all: AtomicBool,
 }
 
@@ -370,7 +368,6 @@ impl AsyncUdpSocket for TappedSocket {
     }
 }
 
-/// The settings of a node whose datagrams are watched.
 fn tapped_config(node: &str, seeds: &[SocketAddr]) -> (NetworkConfig, Arc<SocketTap>) {
     let mut config = config(node, ([127, 0, 0, 1], 0).into(), seeds, CURRENT);
     let tap = Arc::new(SocketTap::default());

@@ -1,4 +1,4 @@
-//! A peer made by hand: it speaks the protocol byte by byte, correctly or not.
+//! A hand-written peer that can send any bytes, valid or not.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl RawPeer {
         })
     }
 
-    /// Connects as a node of the world and is accepted.
+    /// Connects as a node of the fixture's cluster, and asserts that the hello is accepted.
     pub(crate) fn join(fixture: &NetFixture, node: &str, to: SocketAddr) -> Self {
         let peer = Self::connect(&fixture.identity(node), &fixture.ring, to).unwrap();
         let response = peer.send_hello(&peer.build_hello());
@@ -73,7 +73,7 @@ impl RawPeer {
             incarnation: test_incarnation(9),
             wire: VersionRange::SUPPORTED,
             keys: self.ring.iter().map(|key| key.id().0).collect(),
-            // No process listens there; the node's calls to it fail, which does not matter here.
+            // Nothing listens there, so the node's attempts to dial it fail harmlessly.
             advertise: self.endpoint.local_addr().unwrap().to_string(),
             phase: Phase::Empty,
         }
@@ -128,7 +128,7 @@ impl RawPeer {
         })
     }
 
-    /// An envelope from this stranger to `to`; `change` may falsify its contents.
+    /// Seals an envelope for `to`, with any fields replaced by `overrides`.
     pub(crate) fn envelope(&self, to: &str, sequence: u64, overrides: Overrides) -> Vec<u8> {
         let (sender, receiver) = (name(overrides.sender.unwrap_or(&self.node)), name(to));
         let cluster = overrides.cluster.unwrap_or(&self.cluster);
@@ -161,7 +161,7 @@ impl RawPeer {
     }
 }
 
-/// What is wrong with an envelope.
+/// Replacement values that make an envelope invalid.
 #[derive(Default)]
 pub(crate) struct Overrides {
     pub(crate) sender: Option<&'static str>,

@@ -1,4 +1,5 @@
-//! Tests what is refused, and for which reason it is counted; nothing else changes.
+//! Tests that invalid peers and messages are rejected, counted under the right reason, and harmless
+//! to other links.
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
@@ -37,7 +38,7 @@ fn header(kind: u16, length: u32) -> Vec<u8> {
 fn node_from_other_ca_is_refused_and_counted() {
     let fixture = NetFixture::new("blue");
     let mut nodes = fixture.cluster(2);
-    // The same cluster name, but another authority.
+    // The same cluster name, but another CA.
     let other = NetFixture::new("blue");
     let mut rogue = other.start("n3", &[nodes[0].address()]);
     rogue.expect_none(Duration::from_secs(2), |event| {
@@ -224,7 +225,7 @@ fn altered_replayed_and_misdirected_envelopes_are_dropped_by_reason() {
         raw.write(&mut lane, &bytes);
         *counts.entry(reason).or_insert(0) += 1;
     }
-    // The stream can still be followed: valid messages go through, and only those.
+    // The stream is still usable, and only the valid message is delivered.
     raw.write(&mut lane, &good(100));
     assert_eq!(node.receive(&from, 1), [subscribe(100)]);
     for (reason, count) in counts {
@@ -347,7 +348,7 @@ fn bad_envelopes(raw: &RawPeer) -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Changes of tickets without a signature: they need one, whatever the link proves.
+/// Builds unsigned deltas. Deltas need a signature even on an authenticated link.
 fn unsigned_deltas(raw: &RawPeer) -> Vec<u8> {
     let deltas = PeerMessage::Deltas {
         first: 1,
@@ -389,7 +390,6 @@ fn message_on_wrong_lane_is_rejected() {
     assert_healthy(&mut nodes);
 }
 
-/// Digests beyond the limit of a message, and a digest round on a link of wire version 1.
 #[test]
 fn invalid_digest_counts_are_rejected() {
     use castor_proto::limits::MAX_DIGEST_KEYS;
@@ -536,7 +536,7 @@ fn callback_request_connection_is_not_read() {
     assert_healthy(&mut nodes);
 }
 
-/// A change of what a process publishes about itself, up to this version, as a peer passes it on.
+/// Builds a gossip message that reports a member's own state up to `version`.
 fn gossip_echo(info: &MemberInfo, version: u64) -> Vec<u8> {
     let name = info.member.node.as_str();
     let IpAddr::V4(host) = info.address.ip() else {
@@ -597,7 +597,7 @@ fn stalled_handshakes_do_not_lock_out_peers() {
         .unwrap();
     let mut node = fixture.start("n1", &[unused]);
     let mut held = Vec::new();
-    // The strangers connect and say nothing; 64 at once would take every slot.
+    // These clients connect and send nothing. Without a limit per source, 64 would take every slot.
     let refused = (0..64).any(|_| {
         match RawPeer::connect(&fixture.identity("m9"), &fixture.ring, node.address()) {
             Ok(raw) => {
