@@ -1,5 +1,4 @@
-//! `[[authn.attributes]]`: sources of people's attributes besides their accounts, with one table
-//! for each.
+//! `[[authn.attributes]]`: additional sources of user attributes, one table each.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,15 +8,12 @@ use serde::Deserialize;
 use super::ldap::{DirectoryConfig, parse_duration_in_range, validate_source_name};
 use super::value::{SettingValue, ValueError};
 
-/// Most sources.
 const MAX_SOURCES: usize = 16;
-/// Shortest and longest time for an answer.
 pub(super) const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(60));
-/// For how long answers can be kept.
 const CACHE_TTL_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(24 * 60 * 60));
 
-/// The sources, in the order in which they are asked.
+/// The attribute sources, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AttributeSources(pub Vec<AttributeSource>);
 
@@ -25,73 +21,74 @@ pub struct AttributeSources(pub Vec<AttributeSource>);
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AttributeSource {
-    /// Its name in the log and in metrics.
+    /// The name used in logs and metrics.
     pub name: String,
     /// `postgresql://USER@HOST/DATABASE` or `mysql://…`, also for MariaDB.
     pub url: Option<String>,
-    /// The file with the password of that user.
+    /// The file with the database password.
     pub password_file: Option<PathBuf>,
-    /// Whether the connection is encrypted, and the server's certificate names its host.
+    /// Whether to use TLS and verify the server's host name.
     #[serde(default = "yes")]
     pub tls: bool,
     /// PEM file of certificate authorities to trust in addition to the system's.
     pub ca_file: Option<PathBuf>,
-    /// The query for a person's attributes.
+    /// The query for a user's attributes.
     pub query: Option<String>,
     /// The column with the name of an attribute, for a table with one row per attribute.
     pub name_column: Option<String>,
     /// The column with its value.
     pub value_column: Option<String>,
-    /// Most connections.
+    /// The size limit of the connection pool.
     #[serde(default = "connections")]
     pub connections: u32,
-    /// Longest time for an answer.
+    /// The response timeout.
     #[serde(default = "answer_time")]
     pub answer_time: String,
-    /// JSON or TOML file with people and their attributes.
+    /// JSON or TOML file with users and their attributes.
     pub file: Option<PathBuf>,
-    /// An LDAP directory that is used for attributes only, not for sign-ins.
+    /// An LDAP directory that is used for attributes only, not for logins.
     pub ldap: Option<Box<DirectoryConfig>>,
-    /// Authentication handlers for whose people this source is asked; all when empty.
+    /// Restricts the source to users of these authentication handlers. Empty means all.
     #[serde(default)]
     pub handlers: Vec<String>,
-    /// The attributes to take, all when empty; `empno:employeeNumber` renames one.
+    /// The attributes to read; empty means all. `empno:employeeNumber` renames an attribute.
     #[serde(default)]
     pub attributes: Vec<String>,
-    /// What happens to an attribute that a person has already.
+    /// How to merge an attribute that the user already has.
     #[serde(default)]
     pub merge: AttributeMergeStrategy,
-    /// How long the answer for a person is kept.
+    /// How long a user's attributes are cached.
     #[serde(default = "cache")]
     pub cache: String,
-    /// Whether people can sign in without these attributes while the source does not answer.
+    /// Whether users can log in without these attributes while the source is unavailable.
     #[serde(default)]
     pub optional: bool,
 }
 
-/// How to connect to a database, and what to ask it.
+/// The connection settings and query of a database.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseSettings<'a> {
     /// `postgresql://USER@HOST/DATABASE` or `mysql://…`.
     pub url: &'a str,
-    /// The file with the password of that user.
+    /// The file with the database password.
     pub password_file: Option<&'a Path>,
     /// Whether the connection is encrypted.
     pub tls: bool,
-    /// Further CAs to trust.
+    /// Additional CAs to trust.
     pub ca_file: Option<&'a Path>,
     /// The query, with placeholders.
     pub query: &'a str,
-    /// Most connections.
+    /// The size limit of the connection pool.
     pub max_connections: u32,
-    /// Longest time for an answer.
+    /// How long to wait for a response.
     pub response_timeout: Duration,
 }
 
-/// Most bytes of attributes in one session, because every node keeps all sessions in memory.
+/// The size limit for the attributes of one session. It exists because every node keeps all
+/// sessions in memory.
 pub const MAX_SESSION_ATTRIBUTE_BYTES: usize = 32 * 1024;
 
-/// What happens to an attribute that a person has already.
+/// How to merge an attribute that the user already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AttributeMergeStrategy {
@@ -121,18 +118,20 @@ fn cache() -> String {
 }
 
 impl AttributeSource {
-    /// Longest time for an answer.
+    /// Parses `answer_time`.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn response_timeout(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
-    /// The settings of a source that is a database.
+    /// Returns the settings of a database source.
     ///
     /// # Errors
-    /// As [`Self::answer_time`].
+    ///
+    /// Fails if `answer_time` is invalid.
     pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
         Ok(DatabaseSettings {
             url: self.url.as_deref().unwrap_or_default(),
@@ -145,15 +144,16 @@ impl AttributeSource {
         })
     }
 
-    /// How long an answer is kept.
+    /// Parses `cache`.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn cache_ttl(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.cache, CACHE_TTL_RANGE)
     }
 
-    /// Returns the first mistake: the key and the reason.
+    /// Returns the first invalid setting and the reason.
     fn validate(&self) -> Result<(), (&'static str, String)> {
         let invalid = |key, message: &str| Err((key, message.to_owned()));
         validate_source_name(&self.name).map_err(|message| ("name", message))?;

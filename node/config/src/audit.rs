@@ -1,4 +1,4 @@
-//! `[audit]`: the output of the audit record.
+//! `[audit]`: the destination of the audit log.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,6 @@ section! {
 }
 
 impl AuditConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.output == AuditOutput::File && self.file.is_none() {
             reader.report("audit.file", "must be set when audit.output is \"file\"");

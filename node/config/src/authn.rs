@@ -1,4 +1,4 @@
-//! `[authn.*]`: how people sign in.
+//! `[authn.*]`: user authentication.
 
 use std::path::{Path, PathBuf};
 
@@ -120,12 +120,13 @@ section! {
 }
 
 impl AuthnConfig {
-    /// Whether `Jane` and `jane` can be two users. Directories do not tell them apart, and a REST service may not.
+    /// Returns whether `Jane` and `jane` can be different users. Directories ignore case, and a
+    /// REST service might.
     pub fn is_case_sensitive(&self) -> bool {
         self.ldap.0.is_empty() && self.rest.url.is_none() && !self.file.ignore_case
     }
 
-    /// The names of the handlers after the users file, in the order in which they are asked.
+    /// Returns the names of the handlers that follow the users file, in query order.
     pub fn external_handler_names(&self) -> Vec<&str> {
         let databases = self.sql.0.iter().map(|source| source.name.as_str());
         let directories = self.ldap.0.iter().map(|source| source.name.as_str());
@@ -133,8 +134,9 @@ impl AuthnConfig {
         databases.chain(directories).chain(rest).collect()
     }
 
-    /// Reads a name from a form, a request or a command, and removes the domains in `drop_domains`. Login, rate limits, the
-    /// audit log and the commands all call this, so that they see the same name.
+    /// Parses a user name from a form, a request or a command, and strips the domains in
+    /// `drop_domains`. Login, rate limits, the audit log and the commands all call this, so that
+    /// they see the same name.
     pub fn parse_typed_name(&self, text: &str) -> TypedName {
         let input = TypedName::new(text);
         let mut name = input.as_str();
@@ -178,7 +180,6 @@ impl AuthnConfig {
         }
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         self.throttle.validate(reader);
         self.validate_password_sources(reader);
@@ -204,7 +205,6 @@ impl AuthnConfig {
 }
 
 impl ThrottleConfig {
-    /// Notes values that do not fit together.
     fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.first_delay > self.max_delay {
             reader.report(
@@ -222,12 +222,13 @@ impl ThrottleConfig {
     }
 }
 
-/// A domain of user names: `EXAMPLE` of `EXAMPLE\ada`, or `example.edu` of `ada@example.edu`.
+/// The domain part of a user name: `EXAMPLE` in `EXAMPLE\ada`, or `example.edu` in
+/// `ada@example.edu`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserNameDomain(String);
 
 impl UserNameDomain {
-    /// The rest of a name that has this domain.
+    /// Returns `name` without this domain, or `None` if it does not have the domain.
     fn strip_from<'a>(&self, name: &'a str) -> Option<&'a str> {
         let matches_domain = |domain: &str| domain.trim().eq_ignore_ascii_case(&self.0);
         let prefixed = name

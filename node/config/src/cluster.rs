@@ -1,4 +1,4 @@
-//! `[cluster]`: the other nodes.
+//! `[cluster]`: membership and replication.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -68,23 +68,23 @@ section! {
     }
 }
 
-/// The names of the files that `castor join` writes beside `cluster.ca_file`.
+/// The name of the CA file that `castor join` writes next to `cluster.ca_file`.
 pub const JOIN_CA: &str = "join-ca.pem";
-/// See [`JOIN_CA`].
+/// The name of the key ring file that `castor join` writes next to `cluster.ca_file`.
 pub const JOIN_KEYRING: &str = "join-keyring";
 
 impl ClusterConfig {
-    /// The CAs of the join token. They have their own file, so that installing `ca_file` again does not cut off joined nodes.
+    /// Returns the path of the join token's CAs. They have their own file, so that reinstalling
+    /// `ca_file` does not cut off joined nodes.
     pub fn join_ca_file(&self) -> PathBuf {
         self.ca_file.with_file_name(JOIN_CA)
     }
 
-    /// The join keys.
+    /// Returns the path of the join key ring.
     pub fn join_keyring_file(&self) -> PathBuf {
         self.ca_file.with_file_name(JOIN_KEYRING)
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if !castor_proto::ids::is_cluster_name(&self.name) {
             reader.report(

@@ -1,8 +1,9 @@
-//! Settings that are set once for the whole cluster. They come after the built-in defaults and before the file of a
-//! node, which counts more, as do its environment and `--set`.
+//! Merges cluster-wide settings into a node's configuration.
 //!
-//! Promises: a setting that this release cannot read, or that does not fit the node's own file, is left out and
-//! reported; all others are in force. Not here: how the nodes agree about them and keep them.
+//! They override the built-in defaults, and are overridden by the node's file, its environment and
+//! `--set`. A setting that this release cannot parse, or that conflicts with the node's own
+//! settings, is skipped and reported; the rest still apply. Storage and replication of the settings
+//! are outside this crate.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,12 @@ use super::schema::{ConfigProblem, SettingSpec};
 use super::source::{self, RawSetting, RawSettingValue, SettingOrigin};
 use super::{Config, ConfigError, LoadedConfig, known_keys, parse_entries, sections};
 
-/// Longest value in bytes, as TOML.
+/// The size limit for a value in TOML form.
 pub const MAX_VALUE_BYTES: usize = 16 * 1024;
 
-/// Settings that name addresses and people of their own cluster. In another one they are wrong: with a foreign public address
-/// nobody signs in, and a foreign list of people takes the second factor from those who need it.
+/// Settings that refer to addresses and users of one particular cluster. Copying them to another
+/// cluster does harm: the wrong public URL breaks all logins, and the wrong user list exempts users
+/// from MFA.
 const CLUSTER_SPECIFIC_SETTINGS: [&str; 18] = [
     "authn.throttle.shared_addresses",
     "factors.demanded_from",
@@ -36,49 +38,51 @@ const CLUSTER_SPECIFIC_SETTINGS: [&str; 18] = [
     "saml.entity_id",
 ];
 
-/// Settings of the cluster by key.
+/// Cluster-wide settings by name.
 pub type ClusterSettingMap = BTreeMap<String, ClusterSetting>;
 
-/// Wanted values by key; `None` removes the setting.
+/// New values by setting name; `None` removes the setting.
 pub type ClusterSettingChanges = BTreeMap<String, Option<String>>;
 
-/// One setting of the cluster.
+/// The value of a cluster-wide setting, and its last change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSetting {
     /// The value as TOML, such as `"8h"` with its quotes.
     pub value: String,
-    /// The person or program that set it.
+    /// The operator or API client that set it.
     pub changed_by: String,
-    /// When, in milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub changed_at: u64,
 }
 
-/// Why a node would not take a setting.
+/// Why a node rejects a cluster-wide setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSettingError {
-    /// The key cannot be shared, or the value is wrong or does not fit the other settings of this node.
+    /// The setting is per-node, or the value is invalid or conflicts with other settings of this
+    /// node.
     #[error("{0}")]
     Invalid(String),
-    /// The value is right, but the node's own file, environment or command line has the key, and counts more.
+    /// The value is valid, but the node's file, environment or command line overrides it.
     #[error(
         "{key}: {origin} has this setting, which overrides the cluster-wide value; remove it there"
     )]
     Overridden {
-        /// The key.
+        /// The name of the setting.
         key: String,
-        /// Where the node has it.
+        /// The location of the overriding value.
         origin: String,
     },
 }
 
-/// Turns what a person typed into the TOML of [`ClusterSetting::value`]: `8h` becomes `"8h"`.
+/// Converts operator input to TOML for [`ClusterSetting::value`]: `8h` becomes `"8h"`.
 ///
 /// # Errors
-/// The key does not exist, or belongs to each node.
+///
+/// Fails if the setting is unknown or per-node, or if a list is not closed.
 pub fn input_to_toml(key: &str, input: &str) -> Result<String, ClusterSettingError> {
     let spec = find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
     let (value, text) = ((spec.parse_input)(input), input.trim());
-    // The bracket would become a part of the first item.
+    // Otherwise the opening bracket would become part of the first item.
     if (spec.parse_input)("[]").is_array() && text.starts_with('[') && !text.contains(']') {
         return Err(ClusterSettingError::Invalid(format!(
             "{key}: the list lacks its closing ]"
@@ -87,26 +91,30 @@ pub fn input_to_toml(key: &str, input: &str) -> Result<String, ClusterSettingErr
     Ok(value.to_string())
 }
 
-/// Refuses a key that cannot be shared, with the one that is probably meant.
+/// Checks that a setting can be set cluster-wide.
 ///
 /// # Errors
-/// The key does not exist, or belongs to each node.
+///
+/// Fails if the setting is per-node or unknown. For an unknown one, the message suggests a similar
+/// name.
 pub fn check_shareable(key: &str) -> Result<(), ClusterSettingError> {
     find_shareable_spec(key)
         .map(drop)
         .map_err(ClusterSettingError::Invalid)
 }
 
-/// Whether a setting names addresses or people of its cluster, so that it is wrong in another one.
+/// Returns whether a setting refers to addresses or users of its cluster, and so must not be copied
+/// to another.
 pub fn is_cluster_specific(key: &str) -> bool {
     CLUSTER_SPECIFIC_SETTINGS.contains(&key)
 }
 
-/// Whether a node with this configuration could take a value for a key beside the other settings of the cluster, or do
-/// without it if there is no value. Changes nothing, and returns what would be in force.
+/// Returns the configuration that would result from setting `key` cluster-wide, or from removing it
+/// if `value` is `None`. Nothing is changed.
 ///
 /// # Errors
-/// Why not, in one line for each reason.
+///
+/// Returns the reasons for rejecting the change, one per line.
 pub fn validate_change(
     local: &LoadedConfig,
     shared: &ClusterSettingMap,
@@ -116,7 +124,7 @@ pub fn validate_change(
     find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
     let mut local = local.clone();
     let local_override = local.entries.remove(key).filter(|_| value.is_some());
-    // What does not fit already says nothing about this change.
+    // Settings that are already rejected must not block this change.
     let (mut next, _, _) = select_compatible(&local, shared);
     next.remove(key);
     if let Some(value) = value {
@@ -136,7 +144,7 @@ pub fn validate_change(
     }
 }
 
-/// The configuration of a node with the settings of its cluster, and a line for each setting that was left out.
+/// Returns the merged configuration, and a message for each rejected cluster-wide setting.
 pub(super) fn merge(
     local: &LoadedConfig,
     shared: &ClusterSettingMap,
@@ -145,10 +153,10 @@ pub(super) fn merge(
     (loaded, rejected)
 }
 
-/// Settings with their values, and who set them.
 type RawSettings = BTreeMap<String, RawSetting>;
 
-/// The settings that fit together and to the node's own, the result, and a line for each of the others.
+/// Returns the cluster-wide settings that are compatible with each other and with `local`, the
+/// merged configuration, and a message for each rejected setting.
 fn select_compatible(
     local: &LoadedConfig,
     shared: &ClusterSettingMap,
@@ -170,8 +178,8 @@ fn select_compatible(
     if let Ok(loaded) = load_with(local, &values) {
         return (values, loaded, rejected);
     }
-    // One may need another, such as an idle time that is longer than the default life of a session. So those that do
-    // not fit are tried again as long as others are added.
+    // A setting can depend on another: a long idle timeout needs a longer session lifetime than the
+    // default. Retry the rejected settings until a pass accepts no more.
     let (mut accepted, mut loaded) = (RawSettings::new(), local.clone());
     loop {
         let pending_count = values.len();
@@ -227,7 +235,6 @@ fn parse_entry(key: &str, value: &str) -> Result<RawSetting, String> {
     })
 }
 
-/// The description of a key that can be shared.
 fn find_shareable_spec(key: &str) -> Result<SettingSpec, String> {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     match keys.into_iter().find(|spec| spec.key == key) {

@@ -1,4 +1,4 @@
-//! `[console]`: the console for operators in the browser.
+//! `[console]`: the web console for operators.
 
 use std::path::Path;
 
@@ -27,22 +27,22 @@ section! {
 }
 
 impl ConsoleConfig {
-    /// Whether there is a console at all.
+    /// Returns whether any user has access. Otherwise the console is disabled.
     pub fn is_enabled(&self) -> bool {
         !(self.admins.is_empty() && self.viewers.is_empty() && self.help_desk.is_empty())
     }
 }
 
-/// People who may use the console.
+/// Selects users by name or by attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UserSelector {
-    /// The person with this user name.
+    /// The user with this name.
     Name(String),
-    /// Everybody whose attribute has this value.
+    /// All users whose attribute has this value.
     Attribute {
         /// Name of the attribute.
         attribute: String,
-        /// The value, exactly.
+        /// The value, which must match exactly.
         value: String,
     },
 }

@@ -36,20 +36,20 @@ const CLIENT_ID_CHARS: usize = 20;
 const CLIENT_SECRET_CHARS: usize = 40;
 
 impl DuoConfig {
-    /// The usual id of Duo in definitions and sessions.
+    /// Duo's default provider id in service definitions and sessions.
     pub const ID: &str = "mfa-duo";
 
-    /// Whether people can be sent to Duo.
+    /// Returns whether Duo is configured.
     pub fn is_enabled(&self) -> bool {
         self.host.is_some()
     }
 
-    /// Whether an id can be one of Duo. Definitions are read without the configuration, and must refuse other ids.
+    /// Returns whether a provider id can refer to Duo. Service definitions are parsed without the
+    /// configuration, and must reject other ids.
     pub fn is_valid_id(id: &str) -> bool {
         id.to_ascii_lowercase().contains("duo")
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>, public_url: Option<&PublicUrl>) {
         if !Self::is_valid_id(&self.id) {
             let message = "must contain `duo`; use mfa-duo in the service definitions instead";
@@ -81,7 +81,7 @@ impl DuoConfig {
     }
 }
 
-/// Duo's host as it stands in URLs: in lower case, and with a port unless that is 443.
+/// Duo's host as used in URLs: lowercase, with the port unless it is 443.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DuoHost(pub String);
 

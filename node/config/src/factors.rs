@@ -1,4 +1,4 @@
-//! `[factors]`: second factors.
+//! `[factors]`: multi-factor authentication.
 
 use castor_proto::ids::NodeName;
 
@@ -67,24 +67,23 @@ section! {
     }
 }
 
-/// Whether keys for a domain work at a host. A name without a dot above it, such as `org`, belongs to nobody.
+/// Returns whether `domain` is `host` or one of its parent domains, other than a top-level domain
+/// such as `org`.
 fn is_valid_rp_id(domain: &str, host: &str) -> bool {
     let prefix = host.strip_suffix(domain);
     prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.') && domain.contains('.'))
 }
 
-/// Most nodes that vote on a code.
 const MAX_VOTERS: usize = 5;
-/// What people write who mean `*`.
+/// Names that an operator probably wrote in place of `*`.
 const WILDCARD_LOOKALIKES: [&str; 5] = ["all", "any", "everybody", "everyone", "users"];
 
 impl MfaConfig {
-    /// Whether factors count no more that were shown so many milliseconds ago.
+    /// Returns whether an MFA step completed `age_ms` ago must be repeated.
     pub fn is_verification_expired(&self, age_ms: u64) -> bool {
         age_ms > self.counts_for.as_millis()
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(
         &self,
         reader: &mut SettingReader<'_>,
@@ -131,7 +130,7 @@ impl MfaConfig {
         }
     }
 
-    /// How many milliseconds are left until `demanded_of` counts; 0 if it does.
+    /// Returns the time until `demanded_of` takes effect, or 0 if it already has.
     pub fn ms_until_enforced(&self, now: u64) -> u64 {
         self.demanded_from
             .map_or(0, |from| from.0.saturating_sub(now))

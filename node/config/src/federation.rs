@@ -1,6 +1,7 @@
-//! `[federation]`: what the metadata of the SAML identity provider says about the institution.
+//! `[federation]`: information about the institution in the SAML IdP metadata.
 //!
-//! This file refuses only what cannot be written into metadata. `castor saml metadata check` knows what federations demand.
+//! This module rejects only values that cannot be written to metadata. `castor saml metadata check`
+//! checks the requirements of federations.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,11 +12,9 @@ use super::source::parse_toml_value;
 use super::types::LinkUrl;
 use super::value::{ListItem, SettingValue, ValueError, from_string};
 
-/// The language that every federation demands.
+/// Every federation requires English.
 const ENGLISH: &str = "en";
-/// Most characters of a text.
 const MAX_TEXT_CHARS: usize = 1_024;
-/// Most pixels of each side of a logo.
 const MAX_LOGO_SIDE_PIXELS: u32 = 10_000;
 
 section! {
@@ -78,7 +77,7 @@ section! {
     }
 }
 
-/// A text by its languages.
+/// The translations of a text, by language tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextByLanguage(pub BTreeMap<String, String>);
 
@@ -98,7 +97,7 @@ impl SettingValue for TextByLanguage {
     }
 }
 
-/// The address of a page.
+/// The URL of a page, optionally per language.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalizedUrl {
     /// One page for all languages.
@@ -108,7 +107,7 @@ pub enum LocalizedUrl {
 }
 
 impl LocalizedUrl {
-    /// The pages by language. One page for all stands under each of `languages`.
+    /// Returns the URLs by language. A single URL is repeated for each of `languages`.
     pub fn by_language(&self, languages: &[&str]) -> BTreeMap<String, String> {
         match self {
             Self::AllLanguages(url) => languages
@@ -138,14 +137,14 @@ impl SettingValue for LocalizedUrl {
     }
 }
 
-/// Pictures of the institution.
+/// The institution's logos.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FederationLogos(pub Vec<FederationLogo>);
 
-/// A picture of the institution.
+/// A logo of the institution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FederationLogo {
-    /// Where it is.
+    /// The URL of the image.
     pub url: String,
     /// In pixels.
     pub width: u32,
@@ -221,12 +220,12 @@ impl ListItem for EntityCategoryUri {
         "a list such as [\"https://refeds.org/category/personalized\"]";
 }
 
-/// Somebody to write to.
+/// A contact in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FederationContact {
-    /// Of a team or a person.
+    /// The name of a team or an individual.
     pub name: Option<String>,
-    /// It can stand behind `mailto:` as it is.
+    /// An address that needs no escaping in a `mailto:` URL.
     pub email: String,
 }
 
@@ -252,7 +251,7 @@ impl SettingValue for FederationContact {
     }
 }
 
-/// A table or list as in the file. Everything else is a text.
+/// Parses an inline TOML table or array. Any other input is treated as a string.
 pub(super) fn parse_inline_toml(text: &str) -> toml::Value {
     let value = parse_toml_value(text.trim()).filter(|value| value.is_table() || value.is_array());
     value.unwrap_or_else(|| toml::Value::String(text.to_owned()))
@@ -282,7 +281,7 @@ pub(super) fn parse_translations(
     }
 }
 
-/// A language tag in lower case: readers of metadata compare letter by letter.
+/// Lowercases the primary subtag, because metadata consumers compare tags case-sensitively.
 fn parse_language_tag(value: &toml::Value) -> Result<String, ValueError> {
     let tag = ConfigLanguage::from_toml(value, Path::new(""));
     let message = || format!("{value} is not {}", ConfigLanguage::EXPECTED);
@@ -293,11 +292,11 @@ fn parse_language_tag(value: &toml::Value) -> Result<String, ValueError> {
     })
 }
 
-/// A text of one line that XML can carry.
+/// Parses a single line of characters that are valid in XML.
 fn parse_line(value: &toml::Value) -> Result<String, ValueError> {
     from_string(value, |text| {
         let text = text.trim();
-        // Otherwise a table with a mistake would become the name of the institution.
+        // Otherwise a malformed table would become the name of the institution.
         if text.starts_with('{') {
             let message = "put each string in double quotes, and the whole value in single quotes for the \
                  shell";

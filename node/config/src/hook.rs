@@ -33,13 +33,13 @@ section! {
 const MIN_SECRET_CHARS: usize = 16;
 
 impl HookConfig {
-    /// Whether the hook is called before the first ticket for a service. Castor's own sites have negative ids.
+    /// Returns whether the hook is called before the first ticket for a service. Built-in services
+    /// have negative ids and are excluded.
     pub fn applies_to_service(&self, service: i64) -> bool {
         let matches_service = |entry: &String| entry == "*" || entry.parse() == Ok(service);
         self.url.is_some() && service >= 0 && self.services.iter().any(matches_service)
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>, config: &Config) {
         let Some(url) = &self.url else { return };
         if !is_secure_url(url) {

@@ -1,4 +1,4 @@
-//! `[http]`: the listener for browsers and applications.
+//! `[http]`: the listener for browsers and services.
 
 use std::path::PathBuf;
 
@@ -79,7 +79,6 @@ section! {
 }
 
 impl HttpConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         let is_exposed = |listen: &ListenAddress| !listen.is_local() && !self.plain_from_proxies;
         if self.plain_from_proxies && self.trusted_proxies.is_empty() {

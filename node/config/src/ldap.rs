@@ -1,4 +1,4 @@
-//! `[[authn.ldap]]`: LDAP directories with people's accounts, one table for each.
+//! `[[authn.ldap]]`: LDAP directories with user accounts, one table each.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,100 +9,96 @@ use serde::Deserialize;
 use super::types::ConfigDuration;
 use super::value::{SettingValue, ValueError};
 
-/// Most directories.
 const MAX_DIRECTORIES: usize = 16;
 
-/// Shortest and longest time for an answer.
 const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(60));
 
-/// Shortest and longest time until the sessions of a disabled person end.
 const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
     (Duration::from_secs(60), Duration::from_secs(86_400));
-/// Shortest and longest time before its end at which people can be told that their password
-/// expires.
 const EXPIRY_WARNING_RANGE: (Duration, Duration) =
     (Duration::ZERO, Duration::from_secs(365 * 86_400));
 
-/// Directories in the order in which they are asked.
+/// The directories, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DirectoryConfigs(pub Vec<DirectoryConfig>);
 
-/// One directory.
+/// The settings of an LDAP directory.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryConfig {
-    /// Its name in the audit log, in metrics and for applications.
+    /// The name used in the audit log, in metrics and toward services.
     #[serde(default = "name")]
     pub name: String,
-    /// `ldaps://HOST`, the preferred server first; the next ones are used when it does not answer.
+    /// `ldaps://HOST` URLs, in failover order.
     pub urls: Vec<String>,
-    /// Whether an `ldap://` connection changes to TLS before anything else is sent.
+    /// Whether `ldap://` connections use StartTLS.
     #[serde(default)]
     pub start_tls: bool,
     /// PEM file of the certificate authorities to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// The entry that Castor searches as; when absent, it searches anonymously.
+    /// The DN that Castor binds as for searches. If unset, searches are anonymous.
     pub bind_dn: Option<String>,
     /// The file with the password of `bind_dn`.
     pub bind_password_file: Option<PathBuf>,
-    /// The entry above all people, or several such entries.
+    /// One or more base DNs for user searches.
     pub base: BaseDns,
-    /// How far below `base` people's entries are.
+    /// The scope of user searches.
     #[serde(default)]
     pub scope: DirectoryScope,
     /// The search filter for a user name.
     #[serde(default = "filter")]
     pub filter: String,
-    /// The name that people bind with, instead of the DN of their entry: `{user}@example.edu`.
+    /// A template for the name that users bind with instead of their DN, such as
+    /// `{user}@example.edu`.
     pub bind_as: Option<String>,
     /// The attribute with the user name.
     #[serde(default = "user_name")]
     pub user_name: String,
-    /// The attribute with an id that a person keeps for life, also under another name. When absent, that of each kind of
-    /// server; empty if there is none.
+    /// The attribute with a user's permanent id, which survives renames. Defaults to the usual
+    /// attribute for the type of server. An empty string means that there is none.
     pub person_id: Option<String>,
-    /// Attributes for applications; `cn:commonName` renames one.
+    /// The attributes to read for services. `cn:commonName` renames an attribute.
     #[serde(default)]
     pub attributes: Vec<String>,
-    /// The groups of people.
+    /// How to find a user's groups.
     pub groups: Option<GroupSearchConfig>,
-    /// Most connections for searches, and as many for passwords.
+    /// The connection limit. It applies separately to searches and to password checks.
     #[serde(default = "connections")]
     pub connections: usize,
-    /// Longest time for an answer.
+    /// The response timeout.
     #[serde(default = "answer_time")]
     pub answer_time: String,
-    /// Whether the next directory is asked when this one does not answer.
+    /// Whether to continue with the next directory when this one is unavailable.
     #[serde(default)]
     pub optional: bool,
-    /// Whether people are told that an account is locked. The directory tells this to anybody who
-    /// tries the name.
+    /// Whether the login page reveals that an account is locked. The directory reports this to
+    /// anyone who tries the name.
     #[serde(default)]
     pub tell_locked: bool,
-    /// How soon the sessions of a person end whom the directory disables or removes.
+    /// How soon a user's sessions end after the account is disabled or removed.
     #[serde(default = "absent_after")]
     pub absent_after: String,
-    /// How long before its end people are told that their password expires.
+    /// How long before a password expires the user is warned.
     #[serde(default = "warn_before")]
     pub warn_before: String,
-    /// Whether people can change a password that has expired.
+    /// Whether users can change an expired password.
     #[serde(default)]
     pub change_password: bool,
 }
 
-/// One entry or several.
+/// One or more base DNs.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(untagged)]
 pub enum BaseDns {
-    /// One.
+    /// Written as a string.
     One(String),
-    /// Several.
+    /// Written as a list.
     All(Vec<String>),
 }
 
 impl BaseDns {
-    /// The entries.
+    /// Returns the DNs.
     pub fn as_slice(&self) -> &[String] {
         match self {
             Self::One(base) => std::slice::from_ref(base),
@@ -111,33 +107,33 @@ impl BaseDns {
     }
 }
 
-/// How far below an entry a search goes.
+/// The scope of an LDAP search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DirectoryScope {
     /// All levels.
     #[default]
     Subtree,
-    /// The next level only.
+    /// Direct children only.
     One,
 }
 
-/// Where to find the groups of people.
+/// How to search for a user's groups.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GroupSearchConfig {
-    /// Entry above all groups.
+    /// The base DN for group searches.
     pub base: String,
-    /// The search filter for the groups of a person.
+    /// The search filter for a user's groups.
     #[serde(default = "group_filter")]
     pub filter: String,
-    /// The attribute of a group that applications get.
+    /// The attribute of a group entry that is released to services.
     #[serde(default = "group_name")]
     pub attribute: String,
-    /// The name under which applications get the groups.
+    /// The name of the user attribute that lists the groups.
     #[serde(default = "member_of")]
     pub name: String,
-    /// How many levels of groups within groups are searched.
+    /// How many levels of nested groups are searched.
     #[serde(default)]
     pub nested: u8,
 }
@@ -183,10 +179,11 @@ fn member_of() -> String {
 }
 
 impl DirectoryConfig {
-    /// The servers in `urls`.
+    /// Parses `urls`.
     ///
     /// # Errors
-    /// What is wrong with a URL.
+    ///
+    /// Fails if the list is empty, or if a URL is malformed or would send passwords unencrypted.
     pub fn servers(&self) -> Result<Vec<LdapServer>, String> {
         let servers = self
             .urls
@@ -205,37 +202,39 @@ impl DirectoryConfig {
         }
     }
 
-    /// Longest time for an answer.
+    /// Parses `answer_time`.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn response_timeout(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
-    /// How soon the sessions of a person end whom the directory disables or removes.
+    /// Parses `absent_after`.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }
 
-    /// How long before its end people are told that their password expires.
+    /// Parses `warn_before`.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn expiry_warning_period(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.warn_before, EXPIRY_WARNING_RANGE)
     }
 
-    /// The files that the table names.
     pub(super) fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let paths = [&mut self.ca_file, &mut self.bind_password_file];
         paths.into_iter().flatten()
     }
 
-    /// Returns the first mistake: the key and the reason.
+    /// Returns the first invalid setting and the reason.
     pub(super) fn validate(&self) -> Result<(), (&'static str, String)> {
         self.servers().map_err(|message| ("urls", message))?;
         self.response_timeout()
@@ -290,10 +289,6 @@ impl DirectoryConfig {
     }
 }
 
-/// Checks the name of a source of people.
-///
-/// # Errors
-/// Why it is not allowed.
 pub(super) fn validate_source_name(name: &str) -> Result<(), String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name == "file" || !name.chars().all(is_allowed) {
@@ -302,10 +297,6 @@ pub(super) fn validate_source_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads a time that has to lie between two others.
-///
-/// # Errors
-/// The text is not such a time.
 pub(super) fn parse_duration_in_range(
     text: &str,
     (min, max): (Duration, Duration),
@@ -368,7 +359,7 @@ impl SettingValue for DirectoryConfigs {
     }
 
     fn text_to_toml(text: &str) -> toml::Value {
-        // Written in one line, the tables look like `[{ name = "a" }]`.
+        // Inline, the tables are written as `[{ name = "a" }]`.
         let list = if text.trim().is_empty() { "[]" } else { text };
         let parsed: Result<toml::Table, _> = toml::from_str(&format!("list = {list}"));
         let list = parsed.ok().and_then(|mut parsed| parsed.remove("list"));

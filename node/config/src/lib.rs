@@ -1,9 +1,10 @@
-//! The configuration: what the cluster shares, one TOML file, environment variables, `--set`.
+//! Loads the configuration from cluster-wide settings, a TOML file, environment variables and
+//! `--set`.
 //!
-//! [`load`] reads, merges and checks everything, and reports every mistake in a line of its own,
-//! before any port is bound. The sections (one file each) are the only list of keys: the parser,
-//! the reference and `config show` are made from them. The contents of files that the configuration
-//! names (certificates, users, definitions) are checked by the modules that use them.
+//! [`load`] reads, merges and validates all sources before any port is bound, and reports each
+//! error on its own line. Settings are declared only in the sections, one per file; the parser, the
+//! reference and `config show` are generated from them. Files that settings refer to (certificates,
+//! users, service definitions) are validated by the modules that use them.
 
 mod attributes;
 mod audit;
@@ -95,7 +96,8 @@ use source::{RawSetting, RawSettingValue};
 /// The configuration file when `--config` is missing.
 pub const DEFAULT_FILE: &str = "/etc/castor/castor.toml";
 
-/// The variable that replaces [`DEFAULT_FILE`], so that commands in a container read what its server reads.
+/// The environment variable that overrides [`DEFAULT_FILE`], so that commands in a container read
+/// the same file as the server.
 pub const FILE_VARIABLE: &str = "CASTOR_CONFIG";
 
 /// The environment variable that names the file of a join token.
@@ -153,18 +155,19 @@ section! {
     }
 }
 
-/// A configuration that passed every check, and where each value came from.
+/// A validated configuration, with the origin of each value.
 #[derive(Clone, Debug)]
 pub struct LoadedConfig {
     /// The values.
     pub config: Config,
-    /// Every key with its value and origin, in the order of the reference.
+    /// Every setting with its value and origin, in the order of the reference.
     pub resolved: Vec<ResolvedSetting>,
-    /// The keys of secrets, each with the file that holds it: its own file, or the configuration.
+    /// Each secret setting and the file that contains it, which may be the configuration file
+    /// itself.
     pub secret_files: Vec<(String, PathBuf)>,
     /// The sources of the values; loading them again reads the file again.
     pub sources: ConfigSources,
-    /// What the sources of this node say, with the text of each secret.
+    /// The raw values from this node's own sources, with secret files already read.
     entries: BTreeMap<String, RawSetting>,
 }
 
@@ -181,10 +184,10 @@ impl From<Config> for LoadedConfig {
     }
 }
 
-/// The mistakes in a configuration, one line for each.
+/// The errors in a configuration, displayed one per line.
 #[derive(Clone, Debug, thiserror::Error)]
 pub struct ConfigError {
-    /// The mistakes, in the order of the file and then of the reference.
+    /// Ordered by position in the file, then by position in the reference.
     pub problems: Vec<ConfigProblem>,
 }
 
@@ -201,16 +204,16 @@ impl std::fmt::Display for ConfigError {
 }
 
 impl Config {
-    /// The default of every key, as from an empty file.
+    /// Returns the configuration that an empty file produces.
     ///
     /// # Errors
     ///
-    /// When a built-in default fails its own check, which the tests rule out.
+    /// Fails if a built-in default is invalid, which the tests rule out.
     pub fn defaults() -> Result<Self, ConfigError> {
         load(&ConfigSources::default()).map(|loaded| loaded.config)
     }
 
-    /// The nodes that should decide about one-time codes. A node without others decides alone.
+    /// Returns the configured MFA voters. A standalone node is its own only voter.
     pub fn target_voters(&self) -> VoterSet {
         let voters: VoterSet = self.factors.voters.iter().cloned().collect();
         let cluster = &self.cluster;
@@ -255,7 +258,7 @@ impl Config {
     }
 }
 
-/// Every section with its keys, in the order of the reference.
+/// Returns all sections with their settings, in the order of the reference.
 pub fn sections() -> Vec<SectionSpec> {
     let mut out = Vec::new();
     Config::describe(&mut out);
@@ -274,16 +277,16 @@ fn known_keys() -> Vec<String> {
     keys
 }
 
-/// Reads, merges and checks a configuration.
+/// Reads, merges and validates a configuration.
 ///
 /// # Errors
 ///
-/// Every problem found, each one line that names the place, the key and the remedy.
+/// Returns every problem found, each as one line with the location, the setting and the remedy.
 pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigError> {
     match sources.read() {
         Ok(text) => load_text(sources, &text),
         Err(read_error) => {
-            // Report all other mistakes at the same time.
+            // Report the errors in the other sources too.
             let other_problems = load_text(sources, "").err().map(|error| error.problems);
             let problems = [vec![read_error], other_problems.unwrap_or_default()].concat();
             Err(ConfigError { problems })
@@ -291,12 +294,12 @@ pub fn load(sources: &ConfigSources) -> Result<LoadedConfig, ConfigError> {
     }
 }
 
-/// Merges and checks a configuration with `text` as the contents of its file. Other files that it
-/// names, such as the file of a secret, are read.
+/// Like [`load`], but uses `text` as the contents of the configuration file. Secret files are still
+/// read from disk.
 ///
 /// # Errors
 ///
-/// As [`load`].
+/// See [`load`].
 pub fn load_text(sources: &ConfigSources, text: &str) -> Result<LoadedConfig, ConfigError> {
     let (entries, mut problems) = sources.merge(text, &known_keys());
     let result = parse_entries(sources, &entries, sources.file.as_deref());
@@ -309,7 +312,8 @@ pub fn load_text(sources: &ConfigSources, text: &str) -> Result<LoadedConfig, Co
         }
     };
     loaded.entries = entries;
-    // The file of a secret may be gone when the settings of the cluster change.
+    // Keep the secrets in memory: their files may be gone by the time a cluster-wide setting
+    // changes.
     for secret in loaded.resolved.iter().filter(|item| item.secret) {
         if let Some(value) = &secret.value {
             loaded.entries.remove(&format!("{}_file", secret.key));
@@ -323,7 +327,8 @@ pub fn load_text(sources: &ConfigSources, text: &str) -> Result<LoadedConfig, Co
     Ok(loaded)
 }
 
-/// Reads and checks merged values. Messages name `place` for keys that are missing.
+/// Parses and validates merged values. Errors about missing settings are attributed to
+/// `reported_file`.
 fn parse_entries(
     sources: &ConfigSources,
     entries: &BTreeMap<String, RawSetting>,

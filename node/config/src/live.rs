@@ -1,8 +1,7 @@
-//! The configuration of the running process, and what changes it: a reload of its files, and the settings that the
-//! cluster shares.
+//! The configuration of the running process, updated by reloads and by cluster-wide settings.
 //!
-//! Readers see one whole configuration or the next, never a mixture. Keys that need a restart keep the value they were
-//! started with, whatever the file says meanwhile.
+//! Updates are atomic: readers never see a mixture of two configurations. Settings that need a
+//! restart keep their startup values even if the file changes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,7 +14,7 @@ use super::cluster_settings::{
 use super::schema::{ReloadBehavior, ResolvedSetting, Section as _};
 use super::{Config, ConfigError, LoadedConfig};
 
-/// The configuration in force; cheap to clone, all clones see a change.
+/// A handle to the effective configuration. Clones are cheap and see all updates.
 #[derive(Clone)]
 pub struct LiveConfig(Arc<LiveConfigInner>);
 
@@ -26,9 +25,9 @@ struct LiveConfigInner {
     cluster_changed: watch::Sender<()>,
 }
 
-/// What the configuration in force is made from.
+/// The inputs and results of the last merge.
 struct MergeState {
-    /// The last configuration of this node that had no mistakes.
+    /// The last valid configuration from this node's own sources.
     local: LoadedConfig,
     cluster: ClusterSettingMap,
     rejected: Vec<String>,
@@ -42,12 +41,12 @@ impl std::fmt::Debug for LiveConfig {
 }
 
 impl LiveConfig {
-    /// Starts with `config`, which has no sources.
+    /// Creates a handle for a configuration that has no sources.
     pub fn new(config: Config) -> Self {
         Self::from_loaded(LoadedConfig::from(config))
     }
 
-    /// Starts with what was loaded.
+    /// Creates a handle that can be reloaded from the sources of `loaded`.
     pub fn from_loaded(loaded: LoadedConfig) -> Self {
         let state = MergeState {
             local: loaded.clone(),
@@ -63,12 +62,12 @@ impl LiveConfig {
         }))
     }
 
-    /// The present configuration.
+    /// Returns the current configuration.
     pub fn load(&self) -> arc_swap::Guard<Arc<Config>> {
         self.0.config.load()
     }
 
-    /// The present configuration, for work that takes a while.
+    /// Returns the current configuration as an `Arc`, which may be held for long.
     pub fn load_full(&self) -> Arc<Config> {
         self.0.config.load_full()
     }
@@ -78,12 +77,12 @@ impl LiveConfig {
         self.0.config.store(Arc::new(config));
     }
 
-    /// Reads the sources again and takes the keys that a reload may change. Returns the keys whose new value needs a
-    /// restart.
+    /// Reads the sources again and applies the reloadable settings. Returns the changed settings
+    /// that need a restart.
     ///
     /// # Errors
     ///
-    /// What is wrong with the new configuration; the present one stays.
+    /// Fails if the new configuration is invalid. The current one then stays in effect.
     pub fn reload(&self) -> Result<Vec<String>, ConfigError> {
         let reloaded = super::load(&self.0.initial.sources)?;
         let initial = self.0.initial.resolved.iter();
@@ -100,8 +99,8 @@ impl LiveConfig {
         Ok(needs_restart)
     }
 
-    /// Puts the settings of the cluster in force, in place of all earlier ones. They stay in force over later reloads.
-    /// [`LiveConfig::rejected_settings`] names those that this node cannot take.
+    /// Replaces all cluster-wide settings. They survive later reloads. [`Self::rejected_settings`]
+    /// reports those that this node cannot apply.
     pub fn apply_cluster_settings(&self, settings: ClusterSettingMap) {
         let mut state = self.lock_state();
         if state.cluster != settings {
@@ -112,7 +111,8 @@ impl LiveConfig {
         }
     }
 
-    /// Says when [`LiveConfig::apply_cluster_settings`] has changed something, and at once if it has already.
+    /// Returns a receiver that is notified when the cluster-wide settings change. If some are
+    /// already set, it starts out notified.
     pub fn watch_cluster_settings(&self) -> watch::Receiver<()> {
         let mut receiver = self.0.cluster_changed.subscribe();
         if !self.lock_state().cluster.is_empty() {
@@ -121,11 +121,13 @@ impl LiveConfig {
         receiver
     }
 
-    /// Whether this node could take a value for a key of the cluster, or do without it if there is no value. Changes
-    /// nothing, and returns what would be in force. `Web::judge` also looks at the pages.
+    /// Returns the configuration that would result from setting `key` cluster-wide, or from
+    /// removing it if `value` is `None`. Nothing is changed. The effect on pages is validated in
+    /// the web crate.
     ///
     /// # Errors
-    /// Why not.
+    ///
+    /// Returns the reason why this node would reject the change.
     pub fn validate_change(
         &self,
         key: &str,
@@ -134,10 +136,11 @@ impl LiveConfig {
         self.validate_change_in_batch(&ClusterSettingChanges::new(), key, value)
     }
 
-    /// The same for one of several changes that are made together.
+    /// Validates one change on the assumption that all of `changes` are applied with it.
     ///
     /// # Errors
-    /// Why not.
+    ///
+    /// Returns the reason why this node would reject the change.
     pub fn validate_change_in_batch(
         &self,
         changes: &ClusterSettingChanges,
@@ -162,18 +165,18 @@ impl LiveConfig {
         cluster_settings::validate_change(&local, &settings, key, value)
     }
 
-    /// The settings of the cluster that this node cannot take, a line for each mistake. Their keys have the value that
-    /// they would have without them.
+    /// Returns a message for each cluster-wide setting that this node ignores because it cannot
+    /// apply it.
     pub fn rejected_settings(&self) -> Vec<String> {
         self.lock_state().rejected.clone()
     }
 
-    /// The settings of the cluster, in force here or not.
+    /// Returns all cluster-wide settings, including rejected and overridden ones.
     pub fn cluster_settings(&self) -> ClusterSettingMap {
         self.lock_state().cluster.clone()
     }
 
-    /// Every key with the value in force and its origin, in the order of the reference.
+    /// Returns every setting with its effective value and origin, in the order of the reference.
     pub fn resolved(&self) -> Vec<ResolvedSetting> {
         self.lock_state().resolved.clone()
     }

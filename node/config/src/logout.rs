@@ -1,4 +1,4 @@
-//! `[logout]`: sign-out and single logout.
+//! `[logout]`: logout and single logout.
 
 use super::schema::{SettingReader, section};
 
@@ -24,7 +24,6 @@ section! {
 }
 
 impl LogoutConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         let is_http_url = |url: &str| {
             let uri = url.parse::<http::Uri>();

@@ -1,4 +1,4 @@
-//! `[mail]`: the server that takes mail to people.
+//! `[mail]`: the SMTP server for email notifications.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -47,7 +47,6 @@ section! {
 }
 
 impl MailConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.server.is_some() && self.from.is_none() {
             let message = "must name the sender, because mail.server is set";
@@ -63,18 +62,18 @@ impl MailConfig {
 /// How the connection to a mail server is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MailSecurity {
-    /// TLS from the first byte.
+    /// Implicit TLS.
     Tls,
-    /// The connection changes to TLS before anything else is sent.
+    /// Mandatory STARTTLS.
     StartTls,
-    /// None, to this machine only.
+    /// No encryption. Used only on loopback.
     Plain,
 }
 
 /// A mail server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MailServer {
-    /// Where it is.
+    /// Host and port.
     pub address: HostPort,
     /// How the connection is protected.
     pub security: MailSecurity,
@@ -125,7 +124,7 @@ impl SettingValue for MailServer {
     }
 }
 
-/// A place whose host may have umlauts.
+/// Converts an internationalized host name in `host[:port]` to Punycode.
 fn to_ascii_authority(authority: &str) -> Cow<'_, str> {
     if authority.is_ascii() {
         return Cow::Borrowed(authority);
@@ -135,7 +134,6 @@ fn to_ascii_authority(authority: &str) -> Cow<'_, str> {
     idna::domain_to_ascii(host).map_or(Cow::Borrowed(authority), |host| Cow::Owned(host + port))
 }
 
-/// Whether what is sent there stays on this machine.
 fn is_loopback(server: &HostPort) -> bool {
     server.host == "localhost"
         || server
@@ -143,12 +141,12 @@ fn is_loopback(server: &HostPort) -> bool {
             .is_some_and(|socket| ListenAddress::Tcp(socket).is_local())
 }
 
-/// The full name of a host, in ASCII.
+/// A fully qualified host name, in ASCII.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostName(pub String);
 
 impl HostName {
-    /// Reads a name with at least one dot; `None` if it has none, or is no name that mail servers take.
+    /// Returns `None` unless `text` is a valid DNS name with at least two labels.
     pub fn parse(text: &str) -> Option<Self> {
         let name = idna::domain_to_ascii(text.trim_end_matches('.')).ok()?;
         let is_label = |label: &str| {
@@ -160,7 +158,7 @@ impl HostName {
                 && !label.ends_with('-')
         };
         let (_, tld) = name.rsplit_once('.')?;
-        // An address also has dots.
+        // Requiring a letter in the last label excludes IPv4 addresses.
         let is_name = name.len() <= 253 && tld.bytes().any(|byte| byte.is_ascii_alphabetic());
         (is_name && name.split('.').all(is_label)).then_some(Self(name))
     }
@@ -176,7 +174,7 @@ impl SettingValue for HostName {
     }
 }
 
-/// Who sends the mail.
+/// The `From` mailbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SenderAddress(pub Mailbox);
 

@@ -31,7 +31,8 @@ section! {
     }
 }
 
-/// A zone as an operator or a platform writes it. One that is not a valid name is shown in a normalized form.
+/// A zone label from an operator or a platform. A label that is not a valid zone name is
+/// normalized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneLabel(Option<ZoneName>);
 
@@ -48,7 +49,7 @@ impl SettingValue for ZoneLabel {
             if label.is_empty() {
                 return Ok(Self(None));
             }
-            // The digest keeps labels apart that differ only in case or in their end.
+            // The hash distinguishes labels that differ only in case or in the truncated part.
             let normalized = format!(
                 "{:.25}-{:.6}",
                 label.to_ascii_lowercase().replace(['_', '.'], "-"),
@@ -62,33 +63,36 @@ impl SettingValue for ZoneLabel {
 }
 
 impl NodeConfig {
-    /// The zone that this node announces.
+    /// Returns the zone that this node announces.
     pub fn zone_name(&self) -> Option<ZoneName> {
         self.zone.clone()?.0
     }
 
-    /// The configured name, or the one made from the host name.
+    /// Returns the configured name, or else derives one from the host name.
     ///
     /// # Errors
     ///
-    /// What to configure when the host name cannot be a node name.
+    /// Fails if no name is configured and the host name is not a valid node name.
     pub fn resolved_name(&self) -> Result<NodeName, String> {
         self.name.clone().map_or_else(host_node_name, Ok)
     }
 
-    /// Whether this is the node of a new demo, so that no earlier process can have voted on one-time codes (rule 23).
-    /// *Security*: elsewhere an empty state folder proves nothing. A container without a volume has forgotten its votes.
+    /// Returns whether this node belongs to a new demo, so that no earlier process can have voted
+    /// on one-time codes (rule 23).
+    ///
+    /// *Security*: outside a demo, an empty state directory proves nothing. A container without a
+    /// volume loses its votes on restart.
     #[must_use]
     pub fn is_fresh_demo_node(&self) -> bool {
         self.demo_folder.is_some() && !self.state_folder.join("documents").exists()
     }
 }
 
-/// The node name that follows from the host name.
+/// Derives a node name from the host name.
 ///
 /// # Errors
 ///
-/// What to configure when the host name cannot be a node name.
+/// Fails if the host name is not a valid node name.
 pub fn host_node_name() -> Result<NodeName, String> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let label = host.trim().split('.').next().unwrap_or_default();
@@ -98,7 +102,8 @@ pub fn host_node_name() -> Result<NodeName, String> {
     })
 }
 
-/// Keeps the beginning and the end, by which operators tell pods apart.
+/// Replaces the middle of a long name with a hash. Operators recognize pods by their prefix and
+/// suffix.
 fn shorten(label: &str) -> String {
     let tail = label.len().saturating_sub(8);
     match (label.get(..16), label.get(tail..)) {

@@ -7,7 +7,6 @@ use super::federation::{parse_inline_toml, parse_translations};
 use super::schema::{SettingReader, section};
 use super::value::{SettingValue, ValueError, from_string};
 
-/// Most characters of a notice.
 const MAX_NOTICE_CHARS: usize = 1_000;
 
 section! {
@@ -46,7 +45,8 @@ section! {
 }
 
 impl NoticeConfig {
-    /// The language and text of each version, if the notice is shown at a date and time in milliseconds since 1970.
+    /// Returns each language with its text, or nothing if the notice is inactive at `now` (Unix
+    /// milliseconds).
     pub fn active_texts(&self, now: u64) -> Vec<(String, String)> {
         let has_begun = self.from.is_none_or(|from| from.0 <= now);
         let has_ended = self.until.is_some_and(|until| until.0 <= now);
@@ -73,7 +73,6 @@ impl NoticeConfig {
             .collect()
     }
 
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if let (Some(from), Some(until)) = (self.from, self.until)
             && until.0 <= from.0
@@ -83,7 +82,7 @@ impl NoticeConfig {
     }
 }
 
-/// A date and time, in milliseconds since 1970.
+/// A point in time, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigTimestamp(pub u64);
 
@@ -103,7 +102,7 @@ impl SettingValue for ConfigTimestamp {
     }
 }
 
-/// A short plain text, perhaps of several lines.
+/// Plain text, which may contain line breaks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoticeMessage(pub String);
 
@@ -124,7 +123,7 @@ impl SettingValue for NoticeMessage {
     }
 }
 
-/// Short plain texts by language.
+/// Notice texts by language tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoticeTranslations(pub BTreeMap<String, String>);
 

@@ -33,7 +33,7 @@ section! {
     }
 }
 
-/// Claims that the provider sets itself, whatever attributes a user has.
+/// Claims that the provider sets itself, regardless of the user's attributes.
 const RESERVED_CLAIMS: [&str; 17] = [
     "iss",
     "sub",
@@ -57,21 +57,21 @@ const RESERVED_CLAIMS: [&str; 17] = [
 /// Why an entry of `oidc.claims` would have no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimMappingError {
-    /// `sub`
+    /// The claim is `sub`.
     #[error(
         "sub comes from the service definition: set usernameAttributeProvider in each definition"
     )]
     Subject,
-    /// Another claim of the protocol.
+    /// The claim is reserved by the protocol.
     #[error("Castor sets this claim itself: remove the entry")]
     Reserved,
-    /// Only one of them would be used.
+    /// The claim maps to several attributes, of which only one would be used.
     #[error("a claim can have only one attribute: keep one")]
     MultipleAttributes,
 }
 
 impl ClaimMappingError {
-    /// Checks a claim that is mapped to so many attributes.
+    /// Returns the error, if any, in mapping `claim` to `attribute_count` attributes.
     pub fn detect(claim: &str, attribute_count: usize) -> Option<Self> {
         match claim {
             "sub" => Some(Self::Subject),
@@ -93,12 +93,12 @@ impl OidcConfig {
     }
 }
 
-/// A name, and what stands for it.
+/// An entry of `oidc.claims` or `oidc.scopes`, written as `name=value,…`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcMapping {
-    /// Of a claim or a scope.
+    /// The name of the claim or scope.
     pub name: String,
-    /// One attribute, or several claims.
+    /// The attribute of the claim, or the claims of the scope.
     pub values: Vec<String>,
 }
 

@@ -36,7 +36,6 @@ section! {
 }
 
 impl OpsConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.token.is_some() && !self.listen.is_local() {
             reader.report(

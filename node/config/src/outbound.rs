@@ -1,4 +1,4 @@
-//! `[outbound]`: requests that this node sends to applications.
+//! `[outbound]`: HTTP requests that this node sends.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,6 @@ section! {
 }
 
 impl OutboundConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.proxy.is_none() && !self.no_proxy.is_empty() {
             reader.report("outbound.no_proxy", "has no effect without outbound.proxy");
@@ -73,12 +72,12 @@ impl SettingValue for ProxyUrl {
     }
 }
 
-/// A host name, or a domain with a leading dot for all names in it; in lower case.
+/// A lowercase host name, or a domain with a leading dot that also matches its subdomains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostSuffix(String);
 
 impl HostSuffix {
-    /// Whether this entry applies to a host, given in lower case.
+    /// Returns whether this entry matches `host`, which must be lowercase.
     pub fn matches(&self, host: &str) -> bool {
         match self.0.strip_prefix('.') {
             Some(parent) => host == parent || host.ends_with(&self.0),

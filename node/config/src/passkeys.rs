@@ -1,4 +1,4 @@
-//! `[passkeys]`: signing in without a password.
+//! `[passkeys]`: passwordless login.
 
 use super::Config;
 use super::console::UserSelector;
@@ -23,12 +23,12 @@ section! {
 }
 
 impl PasskeyConfig {
-    /// Whether anybody may use one.
+    /// Returns whether any user may log in with a passkey.
     pub fn is_enabled(&self) -> bool {
         !self.allowed.is_empty()
     }
 
-    /// Notes what passkeys need of other keys.
+    /// Checks the settings in other sections that passkeys depend on.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>, config: &Config) {
         if !self.is_enabled() {
             return;

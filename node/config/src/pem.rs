@@ -1,4 +1,4 @@
-//! Reads files with certificates and keys: DER, or PEM in any encoding that an editor saves.
+//! Reads certificate and key files in DER, or in PEM with any common text encoding.
 
 use std::path::Path;
 
@@ -10,53 +10,57 @@ use zeroize::Zeroizing;
 use castor_util::files;
 use castor_util::text::{self, TextDecodeError};
 
-/// Largest file. The CA bundle of a system has about 200 KiB.
+/// For comparison, a system CA bundle is about 200 KiB.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
 /// Why a file with certificates or keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PemFileError {
-    /// It is missing, protected or too large.
+    /// The file is missing, inaccessible or too large.
     #[error("cannot be read: {0}")]
     Unreadable(std::io::Error),
-    /// Perhaps a Java key store.
+    /// The file is in another format, such as a Java key store.
     #[error("is neither PEM nor DER; export the certificate or key as PEM")]
     UnknownFormat,
-    /// Its content is wrong.
+    /// The PEM or DER content is invalid.
     #[error(transparent)]
     Content(#[from] pem::PemError),
 }
 
-/// All certificates of a file; at least one.
+/// Reads all certificates in a file.
 ///
 /// # Errors
-/// [`PemFileError`].
+///
+/// Fails if the file is unreadable or malformed, or has no certificate.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, PemFileError> {
     Ok(read(path)?.certificates()?)
 }
 
-/// The private key in a file.
+/// Reads the private key in a file.
 ///
 /// # Errors
-/// [`PemFileError`].
+///
+/// Fails if the file is unreadable or malformed, or has no usable key.
 pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, PemFileError> {
     Ok(read(path)?.private_key()?)
 }
 
-/// The certificates of a file as strict PEM; at least one. Keys are left out.
+/// Returns the certificates in a file as strict PEM, without any keys.
 ///
 /// # Errors
-/// [`PemFileError`].
+///
+/// Fails if the file is unreadable or malformed, or has no certificate.
 pub fn read_certificate_text(path: &Path) -> Result<String, PemFileError> {
     let mut pem = read(path)?;
     pem.retain_certificates()?;
     Ok(pem.to_text().to_string())
 }
 
-/// The certificates and keys of a file as strict PEM; empty if it has none.
+/// Returns the certificates and keys in a file as strict PEM, which is empty if there are none.
 ///
 /// # Errors
-/// [`PemFileError`].
+///
+/// Fails if the file is unreadable or malformed.
 pub fn read_text(path: &Path) -> Result<Zeroizing<String>, PemFileError> {
     Ok(read(path)?.to_text())
 }
@@ -66,10 +70,11 @@ fn read(path: &Path) -> Result<PemBundle, PemFileError> {
     decode(&Zeroizing::new(bytes))
 }
 
-/// Reads the bytes of such a file.
+/// Decodes the contents of a certificate or key file.
 ///
 /// # Errors
-/// [`PemFileError`].
+///
+/// Fails if the bytes are neither valid DER nor valid PEM.
 pub fn decode(bytes: &[u8]) -> Result<PemBundle, PemFileError> {
     if is_der(bytes) {
         return Ok(PemBundle::from_der(bytes)?);

@@ -5,16 +5,15 @@
 use regex::{Captures, Regex};
 use toml::Value;
 
-/// Stands for a secret.
 pub(crate) const REDACTED: &str = "***";
 
-/// Characters that begin a parameter of a URL. JDBC uses the semicolon.
+/// JDBC URLs use the semicolon.
 const PARAMETER_SEPARATORS: [char; 3] = ['?', '&', ';'];
-/// URL parameters of databases and IdPs that are shown. Any other may be an API key.
+/// URL parameters of databases and IdPs that are safe to show. Any other might be an API key.
 const PUBLIC_PARAMETERS: [&str; 9] = [
     "appid", "charset", "host", "idpid", "options", "socket", "ssl-mode", "sslmode", "timezone",
 ];
-/// Parts of the names of secrets in a table whose keys the operator chooses.
+/// An entry of a free-form `parameters` table is redacted if its name contains one of these.
 const SECRET_NAME_PARTS: [&str; 6] = [
     "assertion",
     "authorization",
@@ -61,7 +60,7 @@ pub fn redact_url(url: &str) -> String {
     else {
         return url.to_owned();
     };
-    // The last `@` ends the account, because a password may contain any character.
+    // Split at the last `@`, because a password may contain any character.
     let rest = match rest.rsplit_once('@') {
         Some((userinfo, location)) => match userinfo.split_once(':') {
             // The `@` may also be inside a secret parameter.
@@ -83,7 +82,7 @@ pub fn redact_url(url: &str) -> String {
         redacted.push_str(separator);
         match parameter.split_once('=') {
             Some((name, _)) if PUBLIC_PARAMETERS.contains(&name) => redacted.push_str(parameter),
-            // A key in base64 without a name ends with `=`.
+            // A bare base64 key ends with `=`, and would otherwise pass for a parameter name.
             None | Some((_, "" | "=")) => redacted.push_str(REDACTED),
             Some((name, _)) => redacted.extend([name, "=", REDACTED]),
         }

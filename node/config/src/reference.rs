@@ -1,6 +1,6 @@
-//! Prints the configuration: every key, and every value in force.
+//! Renders the configuration reference and the effective settings.
 //!
-//! Made from the same table as the parser. It never prints a secret.
+//! The output is generated from the same schema as the parser. Secrets are never printed.
 
 use std::fmt::Write as _;
 
@@ -13,10 +13,10 @@ use super::sections;
 use super::source::SettingOrigin;
 use castor_util::clock::format_timestamp;
 
-/// Sections whose URLs Castor gives to browsers or services, so that they have no secrets.
+/// Sections whose URLs are sent to browsers or services, and therefore need no redaction.
 const PUBLIC_SECTIONS: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
 
-/// The reference as an annotated TOML file: every key with its default, commented out.
+/// Renders the reference as an annotated TOML file, with every default commented out.
 pub fn render_toml() -> String {
     let mut out = String::from(
         "# All settings with their defaults. Overrides: CASTOR_SECTION__KEY=value in the environment,\n\
@@ -46,13 +46,12 @@ pub fn render_toml() -> String {
     out
 }
 
-/// The text with its links replaced by the words and the page, because a configuration file cannot
-/// have links.
+/// Replaces each Markdown link with its label and the path of the page, for use in plain text.
 pub fn expand_links(text: &str) -> String {
     replace_links(text, |label, page| format!("{label} ({page})"))
 }
 
-/// The text with its links replaced by their words, for readers who do not have the pages.
+/// Replaces each Markdown link with its label, for readers who do not have the manual.
 pub fn strip_links(text: &str) -> String {
     replace_links(text, |label, _| label.to_owned())
 }
@@ -75,7 +74,7 @@ fn replace_links(text: &str, render: impl Fn(&str, &str) -> String) -> String {
     out + rest
 }
 
-/// The reference as a page.
+/// Renders the reference as a page of the manual.
 pub fn render_markdown() -> String {
     let mut out = String::from(
         "# Configuration\n\nCastor reads one TOML file, `/etc/castor/castor.toml` unless `--config` names another \
@@ -115,7 +114,7 @@ pub fn render_markdown() -> String {
     out
 }
 
-/// The values in force with their origins; secrets are shown as `***`.
+/// Renders the effective values with their origins. Secrets appear as `***`.
 pub fn render_effective(resolved: &[ResolvedSetting]) -> String {
     let mut out = String::new();
     for setting in resolved {
@@ -125,7 +124,7 @@ pub fn render_effective(resolved: &[ResolvedSetting]) -> String {
     out
 }
 
-/// A key with its value in force, for programs.
+/// A setting and its effective value, as the API returns it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EffectiveSetting {
@@ -134,7 +133,7 @@ pub struct EffectiveSetting {
     origin: String,
     change: String,
     shared: bool,
-    /// Who set it for the cluster.
+    /// The operator or API client that set it cluster-wide.
     #[serde(rename = "who", skip_serializing_if = "Option::is_none")]
     changed_by: Option<String>,
     #[serde(rename = "when", skip_serializing_if = "Option::is_none")]
@@ -142,7 +141,7 @@ pub struct EffectiveSetting {
 }
 
 impl EffectiveSetting {
-    /// Every key; secrets are hidden.
+    /// Converts all settings, redacting secrets.
     pub fn list(resolved: &[ResolvedSetting]) -> Vec<Self> {
         resolved.iter().map(Self::from_resolved).collect()
     }
@@ -170,7 +169,7 @@ impl EffectiveSetting {
         }
     }
 
-    /// One line of [`render_effective`].
+    /// Formats the setting as one line of [`render_effective`].
     pub fn format_line(&self) -> String {
         let value = match &self.value {
             Value::Null => "unset".to_owned(),
@@ -191,7 +190,6 @@ fn format_value(setting: &ResolvedSetting) -> String {
     }
 }
 
-/// The value of a setting without its secrets.
 fn redact(setting: &ResolvedSetting) -> Option<toml::Value> {
     let value = setting.value.as_ref()?;
     Some(if setting.secret {

@@ -1,4 +1,4 @@
-//! `[saml]`: the SAML 2 identity provider, and fields of SAML 1.1 answers.
+//! `[saml]`: the SAML 2 identity provider, and fields of SAML 1.1 responses.
 
 use std::path::Path;
 
@@ -43,12 +43,12 @@ section! {
     }
 }
 
-/// How `subject-id` is made of an attribute.
+/// How `subject-id` is derived from an attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectIdFormat {
-    /// The SHA-256 of its value and the salt.
+    /// The SHA-256 hash of the value and the salt.
     Hashed,
-    /// Its value.
+    /// The value itself.
     Plain,
 }
 
@@ -76,7 +76,8 @@ impl SettingValue for AttributeValueRules {
         Vec::from_toml(value, base).map(Self)
     }
 
-    /// One entry, or a list as in the file. A comma separates nothing: the rest of a group's name would count for everybody.
+    /// Accepts one entry or a TOML array. Commas do not separate entries, because the rest of a
+    /// group DN would then become a rule for all users.
     fn text_to_toml(text: &str) -> toml::Value {
         let single_entry = || toml::Value::String(text.to_owned());
         match text.trim() {
@@ -87,14 +88,14 @@ impl SettingValue for AttributeValueRules {
     }
 }
 
-/// A value that people have besides those of the directory.
+/// A rule that adds an attribute value to those from the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttributeValueRule {
-    /// The attribute that gets it.
+    /// The attribute to add the value to.
     pub attribute: String,
-    /// The value.
+    /// The value to add.
     pub value: String,
-    /// The attribute and the value that somebody must have; `None` for everybody.
+    /// The attribute and value that a user must have. `None` matches all users.
     pub condition: Option<(String, String)>,
 }
 

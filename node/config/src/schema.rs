@@ -1,10 +1,8 @@
-//! The single definition of the keys, from which the parser, the reference and `config show` are
-//! made.
+//! The schema from which the parser, the reference and `config show` are generated.
 //!
-//! Each section is written once with [`section!`]: doc comment, type, default, range and whether a
-//! reload takes the key stand next to each other, and everything else is derived from them. This
-//! file does not know where values come from ([`super::source`]) nor which ones fit together (the
-//! `check` of each section).
+//! Each section is declared once with [`section!`], which keeps a setting's documentation, type,
+//! default, range and reload behavior together. [`super::source`] supplies the values, and the
+//! `validate` method of each section checks that they are consistent.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +11,7 @@ use super::redaction::{redact_message, redact_value};
 use super::source::{RawSetting, RawSettingValue, SettingOrigin};
 use super::value::SettingValue;
 
-/// Whether a running node takes a new value of the key.
+/// What a running node needs in order to apply a new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReloadBehavior {
     /// SIGHUP or a changed file is enough.
@@ -22,7 +20,7 @@ pub enum ReloadBehavior {
     Restart,
 }
 
-/// The description of one key, derived from the same text as its parser.
+/// The declaration of a setting.
 #[derive(Clone, Debug)]
 pub struct SettingSpec {
     /// Full dotted name, such as `http.tls.certificate`.
@@ -37,22 +35,22 @@ pub struct SettingSpec {
     pub default_toml: Option<toml::Value>,
     /// Smallest and largest allowed value.
     pub range: Option<(&'static str, &'static str)>,
-    /// Whether a reload takes it.
+    /// Whether a change needs a restart.
     pub reload_behavior: ReloadBehavior,
-    /// Whether it can be set once for the whole cluster. A reload takes every such key.
+    /// Whether it can be set cluster-wide. Such settings are always reloadable.
     pub shareable: bool,
     /// Whether the value is a secret, which is never shown and may be in a file of its own.
     pub secret: bool,
-    /// Turns what a person typed into TOML: a value as in the file, or as on the command line.
+    /// Converts operator input, in file or command-line syntax, to TOML.
     pub parse_input: fn(&str) -> toml::Value,
 }
 
-/// One mistake, described in one line that says how to correct it.
+/// A one-line error message that includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigProblem(pub String);
 
 impl ConfigProblem {
-    /// Makes a message of one line, whatever it quotes: control characters are escaped.
+    /// Escapes control characters, so that the message stays on one line.
     pub fn new(message: impl AsRef<str>) -> Self {
         let message = message.as_ref();
         let mut line = String::with_capacity(message.len());
@@ -67,30 +65,30 @@ impl ConfigProblem {
     }
 }
 
-/// A group of keys with a common prefix.
+/// A group of settings with a common prefix.
 pub trait Section: Sized {
     /// Dotted name of the section, empty for the root.
     const NAME: &'static str;
-    /// Appends the section's heading and keys, and those of its subsections, in order.
+    /// Appends the specs of this section and its subsections, in order.
     fn describe(out: &mut Vec<SectionSpec>);
-    /// Takes the section's values out of `reader`; `None` when a problem was noted.
+    /// Parses the section. Returns `None` after reporting a problem to `reader`.
     fn read(reader: &mut SettingReader<'_>) -> Option<Self>;
-    /// Takes over the keys that a reload may change from a newer configuration.
+    /// Copies the reloadable settings from `newer`.
     fn adopt(&mut self, newer: &Self);
 }
 
-/// A section's heading and its own keys.
+/// The declaration of a section.
 #[derive(Clone, Debug)]
 pub struct SectionSpec {
     /// Dotted name.
     pub name: &'static str,
     /// The doc comment of the section.
     pub doc: String,
-    /// The keys directly in this section.
+    /// The settings of this section, excluding subsections.
     pub keys: Vec<SettingSpec>,
 }
 
-/// A value in force and where it came from.
+/// The effective value of a setting, and its origin.
 #[derive(Clone, Debug)]
 pub struct ResolvedSetting {
     /// Full dotted name.
@@ -101,28 +99,28 @@ pub struct ResolvedSetting {
     pub origin: SettingOrigin,
     /// Whether it must not be shown.
     pub secret: bool,
-    /// Whether a reload takes it.
+    /// Whether a change needs a restart.
     pub reload_behavior: ReloadBehavior,
-    /// Whether it can be set once for the whole cluster.
+    /// Whether it can be set cluster-wide.
     pub shareable: bool,
 }
 
-/// Gives each section its merged values, and collects the mistakes.
+/// Parses merged values into typed settings, and collects errors.
 pub struct SettingReader<'a> {
     entries: &'a BTreeMap<String, RawSetting>,
     reported_file: Option<&'a Path>,
     base_dir: &'a Path,
-    /// Values in force so far.
+    /// The settings parsed so far.
     pub resolved: Vec<ResolvedSetting>,
-    /// Mistakes so far.
+    /// The errors reported so far.
     pub problems: Vec<ConfigProblem>,
-    /// The keys of secrets so far, each with the file that holds it.
+    /// The secret settings parsed so far, each with the file that contains it.
     pub secret_files: Vec<(String, PathBuf)>,
 }
 
 impl<'a> SettingReader<'a> {
-    /// Reads from the merged `entries`; relative paths in `file` start at its folder. Messages name `place` for keys
-    /// that are missing.
+    /// Creates a reader for `entries`. Relative paths in `file` are resolved against its directory.
+    /// Errors about missing settings are attributed to `reported_file`.
     pub fn new(
         entries: &'a BTreeMap<String, RawSetting>,
         file: Option<&'a Path>,
@@ -138,7 +136,7 @@ impl<'a> SettingReader<'a> {
         }
     }
 
-    /// Reads one key; notes a problem and returns `None` when it is missing or does not fit.
+    /// Parses one setting. Reports a problem and returns `None` if it is missing or invalid.
     pub fn read_key<T: SettingValue>(&mut self, spec: &SettingSpec) -> Option<T> {
         let entry = match self.entries.get(&spec.key) {
             Some(entry) => {
@@ -168,7 +166,7 @@ impl<'a> SettingReader<'a> {
         if let (Err(_), RawSettingValue::Text(text)) = (&parsed, &entry.raw)
             && let Some(text) = strip_quotes(text)
         {
-            // With quotes, as in the file and in messages.
+            // Also accept a quoted value, as it appears in the file and in messages.
             value = T::text_to_toml(text);
             parsed = T::from_toml(&value, base);
         }
@@ -184,8 +182,8 @@ impl<'a> SettingReader<'a> {
                     describe_value(&value)
                 };
                 let message = match mismatch.0 {
-                    // The reason names the wrong key of the table. The table itself is not quoted:
-                    // it may contain secrets.
+                    // The reason names the invalid key. The table is not quoted because it may
+                    // contain secrets.
                     Some(reason) if has_tables(&value) => reason,
                     Some(reason) => format!("expected {}, found {found} ({reason})", T::EXPECTED),
                     None => format!("expected {}, found {found}", T::EXPECTED),
@@ -241,7 +239,8 @@ impl<'a> SettingReader<'a> {
         });
     }
 
-    /// The secret that `<key>_file` names; the outer `None` says that a problem was noted.
+    /// Reads the secret from `<key>_file`. Returns `Some(None)` if that is unset, and `None` after
+    /// reporting a problem.
     fn secret_from_file(&mut self, key: &str) -> Option<Option<RawSetting>> {
         let file_key = format!("{key}_file");
         let Some(entry) = self.entries.get(&file_key).cloned() else {
@@ -283,10 +282,10 @@ impl<'a> SettingReader<'a> {
         }
     }
 
-    /// Notes a problem of `key`, with the place where its value comes from.
+    /// Reports a problem with `key` at the given origin.
     pub fn report_at(&mut self, origin: &SettingOrigin, key: &str, message: &str) {
         let message = redact_message(message);
-        // A missing key has to be added to the file.
+        // Point to the file, where a missing setting has to be added.
         let location = match (origin, self.reported_file) {
             (SettingOrigin::Default, Some(file)) => format!("{}: ", file.display()),
             _ => origin.message_prefix(),
@@ -295,7 +294,7 @@ impl<'a> SettingReader<'a> {
             .push(ConfigProblem::new(format!("{location}{key}: {message}")));
     }
 
-    /// Notes a problem of `key`, wherever its value comes from.
+    /// Reports a problem with `key` at the origin of its value.
     pub fn report(&mut self, key: &str, message: &str) {
         let origin = self
             .entries
@@ -322,8 +321,7 @@ fn is_in_range<T: SettingValue>(parsed: &T, low: &str, high: &str) -> bool {
     }
 }
 
-/// How a message describes the value that was found: its kind, and the value itself when it is
-/// short.
+/// Formats a value for an error message: its type, then its redacted and truncated text.
 fn describe_value(value: &toml::Value) -> String {
     let text = redact_value(value).to_string();
     let kind = match value {
@@ -341,7 +339,7 @@ fn describe_value(value: &toml::Value) -> String {
     }
 }
 
-/// The doc comment's lines as one paragraph.
+/// Joins the lines of a doc comment into one paragraph.
 pub fn paragraph(lines: &[&str]) -> String {
     lines
         .iter()
@@ -352,7 +350,7 @@ pub fn paragraph(lines: &[&str]) -> String {
         .to_owned()
 }
 
-/// Makes the [`SettingSpec`] of a key whose type is `T`.
+/// Builds the [`SettingSpec`] of a setting of type `T`.
 pub fn spec<T: SettingValue>(
     section: &str,
     name: &str,
@@ -385,10 +383,12 @@ fn parse_input<T: SettingValue>(text: &str) -> toml::Value {
         .unwrap_or_else(|| T::text_to_toml(text))
 }
 
-/// Declares a section: a struct, its keys with default, range and change, and its subsections.
+/// Declares a section: a struct, its settings with default, range and reload behavior, and its
+/// subsections.
 ///
-/// The last word of a key is `Restart`, `Reload`, or `Shared`: a reload takes it, and it can be set once for the whole
-/// cluster. Use `Shared` unless nodes may need different values, as with addresses, paths and certificates.
+/// Each setting ends in `Restart`, `Reload` or `Shared`. A `Shared` setting is reloadable and can
+/// be set cluster-wide. Use `Shared` unless nodes may need different values, as with addresses,
+/// paths and certificates.
 macro_rules! section {
     (
         $(#[doc = $doc:literal])+
@@ -441,7 +441,7 @@ macro_rules! section {
                 })
             }
 
-            // Unused in a section without keys that a reload takes.
+            // `newer` is unused in a section without reloadable settings.
             #[allow(unused_variables, reason = "depends on the section")]
             fn adopt(&mut self, newer: &Self) {
                 $( $crate::schema::section!(@adopt $change, self.$key, newer.$key); )*

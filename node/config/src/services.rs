@@ -1,4 +1,4 @@
-//! `[services]`: the registered applications.
+//! `[services]`: the service registry.
 
 use std::path::PathBuf;
 

@@ -1,9 +1,9 @@
-//! Reads values from the sources of one node: one TOML file, then environment variables, then `--set`.
+//! Reads a node's own configuration sources: the TOML file, then environment variables, then
+//! `--set`.
 //!
-//! For each key, the last source counts, and any of them counts more than what the cluster shares
-//! ([`super::cluster_settings`]). Every value keeps its origin, so that a message can name
-//! the file and line, the variable or the option. Unknown keys are found here, and the message
-//! suggests the most similar known one.
+//! Later sources take precedence, and all of them override [`super::cluster_settings`]. Every value
+//! keeps its origin, so that an error can name the file and line, the variable or the option.
+//! Unknown settings are detected here, and the error suggests the most similar known one.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use super::schema::ConfigProblem;
 use castor_util::files;
 use castor_util::text::{decode, look_alike_hint};
 
-/// Largest configuration or secret file that is read.
+/// The size limit for configuration and secret files.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Names a second file, whose settings override those of the first. Unlike the environment, it can change while the node runs.
@@ -27,9 +27,9 @@ pub enum SettingOrigin {
     Default,
     /// Set for the whole cluster.
     Cluster {
-        /// The person or program that set it.
+        /// The operator or API client that set it.
         changed_by: String,
-        /// The date and time, in milliseconds since 1970.
+        /// Milliseconds since the Unix epoch.
         changed_at: u64,
     },
     /// A line of the configuration file.
@@ -41,12 +41,12 @@ pub enum SettingOrigin {
     },
     /// An environment variable, by name.
     Env(String),
-    /// The command line.
+    /// A `--set` argument.
     CommandLine,
 }
 
 impl SettingOrigin {
-    /// The beginning of a message: the origin of the value, a colon and a space.
+    /// Returns the prefix that identifies this origin in an error message.
     pub fn message_prefix(&self) -> String {
         match self {
             Self::Default | Self::Cluster { .. } => String::new(),
@@ -108,7 +108,7 @@ pub struct ConfigSources {
 }
 
 impl ConfigSources {
-    /// The file and options given, with this process's environment.
+    /// Combines the given file and `--set` arguments with the process environment.
     pub fn with_environment(file: Option<PathBuf>, set: Vec<String>) -> Self {
         // A variable that is not UTF-8 cannot be meant for Castor.
         let env = std::env::vars_os()
@@ -119,7 +119,7 @@ impl ConfigSources {
         Self { file, env, set }
     }
 
-    /// The file that `CASTOR_CONFIG_OVERRIDE` names.
+    /// Returns the path in `CASTOR_CONFIG_OVERRIDE`, if set.
     pub fn override_file(&self) -> Option<PathBuf> {
         let (_, path) = self
             .env
@@ -128,11 +128,11 @@ impl ConfigSources {
         Some(path.into())
     }
 
-    /// Reads the file, when one is named.
+    /// Reads the configuration file, or returns an empty string if there is none.
     ///
     /// # Errors
     ///
-    /// Why it cannot be read, with the remedy.
+    /// Fails if the file is unreadable.
     pub fn read(&self) -> Result<String, ConfigProblem> {
         let Some(path) = &self.file else {
             return Ok(String::new());
@@ -145,8 +145,8 @@ impl ConfigSources {
         })
     }
 
-    /// Merges the sources; `text` is the contents of the file, and `known` has every key that may
-    /// be set.
+    /// Merges the sources, with `text` as the contents of the file. Settings outside `known_keys`
+    /// are reported as problems.
     pub fn merge(
         &self,
         text: &str,
@@ -181,7 +181,7 @@ impl ConfigSources {
             let key = key.trim().to_owned();
             let file = format!("{key}_file");
             if known_keys.contains(&file) {
-                // Only a secret can be in a file of its own.
+                // Only secrets have a `_file` variant.
                 problems.push(ConfigProblem::new(format!(
                     "--set {key}: a secret on the command line is visible to all users of this \
                      machine; write it to a file and use --set {file}=PATH"
@@ -206,15 +206,16 @@ impl ConfigSources {
 ///
 /// # Errors
 ///
-/// The system's error, or that the file is too large or its encoding is unknown.
+/// Fails if the file is unreadable, too large or in an unknown encoding.
 pub fn read_bounded(path: &Path) -> std::io::Result<String> {
     read_up_to(path, MAX_FILE_BYTES)
 }
 
-/// Reads a text file of at most this many bytes.
+/// Reads a text file of at most `max_bytes`.
 ///
 /// # Errors
-/// The file cannot be read, is larger, or is not text.
+///
+/// Fails if the file is unreadable, too large or in an unknown encoding.
 pub fn read_up_to(path: &Path, max_bytes: u64) -> std::io::Result<String> {
     let bytes = files::read_whole(path, max_bytes)?;
     decode(&bytes).map_err(std::io::Error::other)
@@ -236,8 +237,7 @@ fn insert_text(
     problems: &mut Vec<ConfigProblem>,
 ) {
     if known_keys.contains(&key) {
-        // A secret in a later source replaces the file named in an earlier one, and the other way
-        // round.
+        // An inline secret overrides a secret file from an earlier source, and vice versa.
         entries.remove(&format!("{key}_file"));
         if let Some(inline) = key.strip_suffix("_file") {
             entries.remove(inline);
@@ -284,7 +284,8 @@ fn merge_file(
     walker.visit_table("", table.get_ref());
 }
 
-/// What to do about a section or key that is in a file twice, as after two files were put together.
+/// Returns advice for a duplicate section or key, which typically results from concatenating two
+/// files.
 fn duplicate_hint(text: &str, line: usize) -> Option<String> {
     let name = |line: &str| {
         let name = line.split(['=', '#']).next().unwrap_or_default();
@@ -360,7 +361,7 @@ fn line_number_at(text: &str, offset: usize) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
 
-/// Reads one value as it stands in a file after the `=`.
+/// Parses the right-hand side of a TOML assignment.
 pub(super) fn parse_toml_value(text: &str) -> Option<toml::Value> {
     to_toml(DeValue::parse(text).ok()?.get_ref())
 }
@@ -390,7 +391,7 @@ fn to_toml(value: &DeValue<'_>) -> Option<toml::Value> {
     })
 }
 
-/// When a source has a secret both inline and as a file, it is not clear which one counts.
+/// Reports secrets that are set both inline and as a file, which is ambiguous.
 fn find_conflicting_secrets(entries: &BTreeMap<String, RawSetting>) -> Vec<ConfigProblem> {
     entries
         .iter()
@@ -421,12 +422,12 @@ pub(super) fn unknown_setting_problem(
     ))
 }
 
-/// The known key with the smallest edit distance, when that is small enough for a typing mistake.
+/// Returns the known key that `key` is most likely a typo of.
 fn suggest_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str> {
     let sections = known_keys
         .iter()
         .filter_map(|key| Some(key.rsplit_once('.')?.0));
-    // A key far longer than any known one is no typing mistake, and comparing it takes time.
+    // A very long key is not a typo, and would be slow to compare.
     if key.len() > 120 {
         return None;
     }
@@ -441,7 +442,8 @@ fn suggest_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str> {
         .or_else(|| longest_prefix_key(key, known_keys))
 }
 
-/// The longest known key that is the beginning of the unknown one, as with `http.listen_address`.
+/// Returns the longest known key that is a prefix of `key`, such as `http.listen` for
+/// `http.listen_address`.
 fn longest_prefix_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str> {
     let is_prefix = |candidate: &&str| {
         let rest = key.strip_prefix(candidate);

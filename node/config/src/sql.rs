@@ -13,7 +13,7 @@ const MAX_DATABASES: usize = 8;
 const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
     (Duration::from_secs(1), Duration::from_secs(24 * 60 * 60));
 
-/// The databases, in the order in which they are asked.
+/// The databases, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UserDatabaseConfigs(pub Vec<UserDatabaseConfig>);
 
@@ -35,7 +35,7 @@ pub struct UserDatabaseConfig {
     connections: u32,
     #[serde(default = "answer_time")]
     answer_time: String,
-    /// Returns the row of `{user}`.
+    /// The query that returns the row for `{user}`.
     query: String,
     /// The column with the user name that services receive.
     #[serde(default = "user_column")]
@@ -43,7 +43,7 @@ pub struct UserDatabaseConfig {
     /// The column with the hash.
     #[serde(default = "password_column")]
     pub password_column: String,
-    /// The column with an id that a user keeps for life.
+    /// The column with the user's permanent id.
     pub id_column: Option<String>,
     /// The column that is true if the account is disabled.
     pub disabled_column: Option<String>,
@@ -52,39 +52,40 @@ pub struct UserDatabaseConfig {
     /// The columns that become attributes; `email:mail` renames one.
     #[serde(default)]
     pub attributes: Vec<String>,
-    /// The format of hashes that do not name theirs.
+    /// The format of hashes that have no format prefix.
     pub hash_format: Option<HashFormat>,
     /// The column with the salt of a digest.
     pub salt_column: Option<String>,
-    /// Whether that salt comes before the password, and not after it.
+    /// Whether the salt is prepended to the password rather than appended.
     #[serde(default)]
     pub salt_first: bool,
     /// Whether plain text and digests are accepted.
     #[serde(default)]
     pub allow_weak_hashes: bool,
-    /// Whether the next handler is asked while this database does not answer.
+    /// Whether to continue with the next handler while this database is unavailable.
     #[serde(default)]
     pub optional: bool,
     #[serde(default = "absent_after")]
     absent_after: String,
 }
 
-/// Formats that a stored value does not show by itself. The names are the ids of Spring Security.
+/// Password hash formats that cannot be detected from the stored value. The serialized names are
+/// Spring Security's encoder ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub enum HashFormat {
     /// Plain text.
     #[serde(rename = "noop")]
     Plain,
-    /// A digest in hexadecimal or base64.
+    /// An MD5 digest in hex or base64.
     #[serde(rename = "MD5")]
     Md5,
-    /// The same.
+    /// A SHA-1 digest in hex or base64.
     #[serde(rename = "SHA-1")]
     Sha1,
-    /// The same.
+    /// A SHA-256 digest in hex or base64.
     #[serde(rename = "SHA-256")]
     Sha256,
-    /// The same.
+    /// A SHA-512 digest in hex or base64.
     #[serde(rename = "SHA-512")]
     Sha512,
     /// Spring's PBKDF2 before version 5.8.
@@ -96,12 +97,12 @@ pub enum HashFormat {
 }
 
 impl HashFormat {
-    /// The format with this id.
+    /// Parses a Spring Security encoder id.
     pub fn parse(id: &str) -> Option<Self> {
         Self::deserialize(toml::Value::from(id)).ok()
     }
 
-    /// Whether a stolen table gives away most passwords.
+    /// Returns whether most passwords could be recovered from a stolen table.
     pub fn is_weak(self) -> bool {
         !matches!(self, Self::Pbkdf2 | Self::Pbkdf2V58)
     }
@@ -124,10 +125,11 @@ fn absent_after() -> String {
 }
 
 impl UserDatabaseConfig {
-    /// How to connect, and what to ask.
+    /// Returns the connection settings and the query.
     ///
     /// # Errors
-    /// `answer_time` is not a time.
+    ///
+    /// Fails if `answer_time` is invalid.
     pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
         Ok(DatabaseSettings {
             url: &self.url,
@@ -140,10 +142,11 @@ impl UserDatabaseConfig {
         })
     }
 
-    /// Time within which a user who is disabled or deleted loses their sessions.
+    /// Parses `absent_after`: how soon the sessions of a disabled or deleted user end.
     ///
     /// # Errors
-    /// The text is not such a time.
+    ///
+    /// Fails if the duration is malformed or out of range.
     pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
         parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }

@@ -1,4 +1,4 @@
-//! Tests of the configuration: precedence, origins, and one clear line for every mistake.
+//! Tests precedence, value origins and error messages of the configuration.
 
 use std::path::{Path, PathBuf};
 

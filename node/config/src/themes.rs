@@ -1,4 +1,4 @@
-//! `[web.themes.NAME]`: what the login pages of some services show instead of the settings in `[web]`.
+//! `[web.themes.NAME]`: per-service overrides of the appearance settings in `[web]`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,6 @@ use super::types::Color;
 use super::value::{SettingValue, ValueError};
 
 const MAX_THEMES: usize = 64;
-/// Longest name of a theme, in bytes.
 const MAX_NAME_BYTES: usize = 64;
 
 /// Themes by name.

@@ -1,4 +1,4 @@
-//! `[tickets]`: lifetime and number of tickets.
+//! `[tickets]`: ticket lifetimes and session limits.
 
 use super::schema::{SettingReader, section};
 use super::types::{ConfigDuration, SessionLimitPolicy, SnapshotMode};
@@ -76,7 +76,6 @@ section! {
 }
 
 impl TicketsConfig {
-    /// Notes values that do not fit together.
     pub(super) fn validate(&self, reader: &mut SettingReader<'_>) {
         if self.tgt.idle > self.tgt.max_life {
             reader.report(

@@ -1,7 +1,6 @@
-//! Types of configuration values with a syntax of their own.
+//! Value types that have their own syntax.
 //!
-//! Each type accepts or refuses every text, and prints a value as it was written. The sections
-//! check whether values fit together.
+//! Each type validates a single value. Consistency between settings is checked by the sections.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -13,12 +12,12 @@ use castor_url::Url;
 
 use super::value::{ListItem, SettingValue, ValueError, from_string};
 
-/// A span of time, written as `"500ms"`, `"10s"`, `"90m"`, `"8h"` or `"14d"`.
+/// A duration, written as `"500ms"`, `"10s"`, `"90m"`, `"8h"` or `"14d"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConfigDuration(pub Duration);
 
 impl ConfigDuration {
-    /// The span as milliseconds.
+    /// Returns the duration in milliseconds, saturating at `u64::MAX`.
     pub fn as_millis(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
     }
@@ -104,7 +103,7 @@ pub enum ListenAddress {
 }
 
 impl ListenAddress {
-    /// Whether only this machine can reach it.
+    /// Returns whether the listener is reachable only from this machine.
     pub fn is_local(&self) -> bool {
         match self {
             Self::Tcp(address) => address.ip().to_canonical().is_loopback(),
@@ -158,7 +157,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// The address, when `host` is one and needs no look-up.
+    /// Returns the socket address if `host` is an IP address.
     pub fn address(&self) -> Option<SocketAddr> {
         let ip: IpAddr = self.host.parse().ok()?;
         Some(SocketAddr::new(ip, self.port))
@@ -212,7 +211,7 @@ impl ListItem for HostPort {
     const EXPECTED_LIST: &'static str = "a list such as [\"sso1.example.org:8445\"]";
 }
 
-/// A range of addresses, written as `10.0.0.0/8`; a bare address is a range of one.
+/// An IP address range, written as `10.0.0.0/8` or as a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cidr {
     network: IpAddr,
@@ -220,7 +219,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Whether `address` is in the range; an IPv4 address mapped into IPv6 counts as IPv4.
+    /// Returns whether `address` is in the range. An IPv4-mapped IPv6 address is treated as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.network, address.to_canonical()) {
             (IpAddr::V4(network), IpAddr::V4(address)) => {
@@ -280,7 +279,7 @@ impl ListItem for Cidr {
     const EXPECTED_LIST: &'static str = "a list such as [\"10.0.0.0/8\", \"192.0.2.7\"]";
 }
 
-/// Declares a type whose values are a few fixed words.
+/// Declares an enum whose variants are written as keywords.
 macro_rules! words {
     ($(#[doc = $doc:literal])+ pub enum $Name:ident expected $expected:literal {
         $($(#[doc = $vdoc:literal])+ $Variant:ident = $word:literal,)+
@@ -290,7 +289,7 @@ macro_rules! words {
         pub enum $Name { $($(#[doc = $vdoc])+ $Variant,)+ }
 
         impl $Name {
-            /// The word in the configuration.
+            /// Returns the keyword used in the configuration.
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$Variant => $word,)+ }
             }
@@ -310,9 +309,9 @@ macro_rules! words {
 }
 
 words! {
-    /// What happens while Duo does not answer.
+    /// What happens while Duo is unavailable.
     pub enum DuoFailureMode expected "\"closed\" or \"open\"" {
-        /// Nobody gets in who needs Duo.
+        /// Logins that require Duo fail.
         Closed = "closed",
         /// The password is enough.
         Open = "open",
@@ -320,15 +319,15 @@ words! {
 }
 
 words! {
-    /// What the endpoint of the login hook speaks.
+    /// The protocol of the login hook's endpoint.
     pub enum HookProtocol expected "one of \"castor\", \"apereo-interrupt\", \"apereo-attributes\", \"apereo-access\"" {
         /// Castor's own protocol.
         Castor = "castor",
         /// The REST interrupt of Apereo CAS.
         ApereoInterrupt = "apereo-interrupt",
-        /// Its REST attribute repository.
+        /// The REST attribute repository of Apereo CAS.
         ApereoAttributes = "apereo-attributes",
-        /// Its remote endpoint access strategy.
+        /// The remote endpoint access strategy of Apereo CAS.
         ApereoAccess = "apereo-access",
     }
 }
@@ -338,7 +337,7 @@ words! {
     pub enum SameSite expected "one of \"none\", \"lax\", \"strict\"" {
         /// Sent with every request, also from a frame in another site.
         None = "none",
-        /// Sent when a person follows a link from another site.
+        /// Also sent when the user follows a link from another site.
         Lax = "lax",
         /// Sent only from Castor's own pages.
         Strict = "strict",
@@ -346,17 +345,17 @@ words! {
 }
 
 words! {
-    /// How people and programs come in to applications.
+    /// The protocol by which a user or API client logs in to a service.
     pub enum AccessProtocol expected "one of \"cas\", \"saml\", \"oidc\", \"rest\", \"ecp\"" {
-        /// In the browser, to an application that speaks CAS.
+        /// CAS, in the browser.
         Cas = "cas",
-        /// In the browser, to one that speaks SAML 2.
+        /// SAML 2, in the browser.
         Saml = "saml",
-        /// In the browser, to one that speaks OpenID Connect or OAuth 2.
+        /// OpenID Connect or OAuth 2, in the browser.
         Oidc = "oidc",
-        /// As a program, with the REST protocol.
+        /// The CAS REST protocol.
         Rest = "rest",
-        /// As a program, with SAML 2 (Enhanced Client or Proxy).
+        /// The SAML 2 Enhanced Client or Proxy profile.
         Ecp = "ecp",
     }
 }
@@ -366,21 +365,21 @@ impl ListItem for AccessProtocol {
 }
 
 words! {
-    /// What happens when a person who has as many sessions as they may signs in.
+    /// What happens when a user who has reached the session limit logs in.
     pub enum SessionLimitPolicy expected "one of \"end_oldest\", \"refuse\"" {
-        /// The session that began first ends.
+        /// The oldest session ends.
         EndOldest = "end_oldest",
-        /// The sign-in is refused.
+        /// The login is refused.
         Refuse = "refuse",
     }
 }
 
 words! {
-    /// Whether sessions outlive a stop of the whole cluster.
+    /// Whether sessions survive a shutdown of the whole cluster.
     pub enum SnapshotMode expected "one of \"off\", \"on-stop\"" {
-        /// They end.
+        /// Sessions are lost.
         Off = "off",
-        /// The nodes write them to their disks when all of them stop together.
+        /// The nodes save the sessions to disk during a cluster shutdown.
         OnStop = "on-stop",
     }
 }
@@ -402,7 +401,7 @@ words! {
     pub enum LogFormat expected "one of \"json\", \"text\"" {
         /// One JSON object per line.
         Json = "json",
-        /// Text for people to read.
+        /// Human-readable text.
         Text = "text",
     }
 }
@@ -414,7 +413,7 @@ pub enum SyslogTarget {
     Udp(SocketAddr),
     /// Datagrams to a Unix socket.
     Unix(PathBuf),
-    /// A connection without protection.
+    /// An unencrypted TCP connection.
     Tcp(HostPort),
     /// A connection with TLS.
     Tls(HostPort),
@@ -460,13 +459,13 @@ impl SettingValue for LogLevel {
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
-            // Targets are module paths; the filter's own parser would cut other characters in the
-            // middle.
+            // Targets are ASCII module paths, and `EnvFilter` would slice inside a multi-byte
+            // character.
             if !text.is_ascii() {
                 return Err(ValueError::default());
             }
             let levels = ["off", "error", "warn", "info", "debug", "trace"];
-            // The filter's own parser would take an unknown word for a target.
+            // `EnvFilter` would interpret a misspelled level as a target.
             let plausible = text
                 .split(',')
                 .all(|part| levels.contains(&part.trim()) || part.contains('='));
@@ -480,7 +479,7 @@ impl SettingValue for LogLevel {
     }
 }
 
-/// A colour as `#rrggbb`.
+/// A color as `#rrggbb`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Color(pub String);
 
@@ -513,13 +512,13 @@ impl SettingValue for HeaderField {
     }
 }
 
-/// The path below which the CAS endpoints are, such as `/cas`: with a slash at the beginning and none
-/// at the end. The root, written `/`, is empty here.
+/// The path prefix of the CAS endpoints, such as `/cas`, with a leading slash and no trailing one.
+/// The root, written `/`, is stored as an empty string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathPrefix(pub String);
 
 impl PathPrefix {
-    /// The path in the cookies for these endpoints.
+    /// Returns the `Path` attribute for cookies.
     pub fn cookie_path(&self) -> &str {
         if self.0.is_empty() { "/" } else { &self.0 }
     }
@@ -551,22 +550,22 @@ impl SettingValue for PathPrefix {
     }
 }
 
-/// The URL that people see, such as `https://sso.example.org/cas`.
+/// The URL that users see, such as `https://sso.example.org/cas`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicUrl(pub String);
 
 impl PublicUrl {
-    /// The host, without the port.
+    /// Returns the host, without the port.
     pub fn host(&self) -> &str {
         self.url().map_or("", |url| url.host())
     }
 
-    /// The path, without a trailing slash.
+    /// Returns the path, without a trailing slash.
     pub fn path(&self) -> &str {
         self.url().map_or("", |url| url.path())
     }
 
-    /// Its parts. Every value that was read from a configuration has them.
+    /// Returns the parsed URL. This never fails for a value from a loaded configuration.
     pub fn url(&self) -> Option<Url<'_>> {
         Url::parse(&self.0)
     }

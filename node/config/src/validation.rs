@@ -1,4 +1,4 @@
-//! `[validation]`: the format of answers to validations.
+//! `[validation]`: the format of ticket validation responses.
 
 use super::schema::section;
 

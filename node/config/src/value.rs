@@ -1,34 +1,34 @@
-//! Reads one value: the trait behind every type that a key can have, and the plain types.
+//! The trait for parsing the value of a setting, and its implementations for basic types.
 //!
-//! A value is either TOML or the text of an override. The text is first turned into the TOML that a
-//! person would have written, so that both take the same parser and `config show` prints them in the
-//! same way. Types with a syntax of their own are in [`super::types`].
+//! A value is either TOML or the text of an override. Text is first converted to the equivalent
+//! TOML, so that both go through the same parser and `config show` prints them alike. Types with
+//! their own syntax are in [`super::types`].
 
 use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-/// Why a value is refused; the detail is added to "expected …, found …".
+/// An invalid value. The optional detail is appended to "expected …, found …".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ValueError(pub Option<String>);
 
 impl ValueError {
-    /// A mismatch with a reason beyond "not of the expected kind".
+    /// Creates an error with an explanation.
     pub fn with_detail(detail: impl Into<String>) -> Self {
         Self(Some(detail.into()))
     }
 }
 
-/// A type that a configuration key can have.
+/// A type that a setting can have.
 pub trait SettingValue: Sized {
-    /// What a value looks like, as the object of "expected".
+    /// Describes valid values. It follows "expected" in error messages.
     const EXPECTED: &'static str;
-    /// Whether the value must never be shown; such a key can also be given as `<key>_file`.
+    /// Whether the value must never be shown. Such a setting can also be given as `<key>_file`.
     const SECRET: bool = false;
     /// Whether an empty default is a value (an empty list) rather than "no default".
     const EMPTY_IS_A_VALUE: bool = false;
 
-    /// Reads TOML; relative paths start at `base`.
+    /// Parses a TOML value. Relative paths are resolved against `base`.
     fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError>;
 
     /// Turns the text of an environment variable or of `--set` into TOML.
@@ -36,18 +36,18 @@ pub trait SettingValue: Sized {
         toml::Value::String(text.to_owned())
     }
 
-    /// The number that is compared with the range of the key.
+    /// Returns the number to compare with the setting's range.
     fn magnitude(&self) -> Option<u128> {
         None
     }
 
-    /// The value of a key that is not set and has no default; `None` when it must be set.
+    /// Returns the value of an unset setting that has no default, or `None` if it is required.
     fn absent() -> Option<Self> {
         None
     }
 }
 
-/// Reads a value that is written as a string with a syntax of its own.
+/// Applies `parse` to a TOML string, and rejects all other TOML types.
 pub(crate) fn from_string<T>(
     value: &toml::Value,
     parse: impl FnOnce(&str) -> Result<T, ValueError>,
@@ -100,8 +100,8 @@ impl<T: ListItem> SettingValue for Vec<T> {
             .collect()
     }
 
-    /// Items separated by commas, or a list as in the file, even when a shell has removed its quotes. A text with more than one
-    /// reading stays a text, which is refused.
+    /// Accepts comma-separated items or a TOML array, even if a shell has removed the quotes.
+    /// Ambiguous input is left as a string, which `from_toml` rejects.
     fn text_to_toml(text: &str) -> toml::Value {
         let text = text.trim();
         if let Some(toml::Value::Array(items)) = super::source::parse_toml_value(text)
@@ -114,7 +114,7 @@ impl<T: ListItem> SettingValue for Vec<T> {
         let bracketed = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
         match split_list(bracketed.unwrap_or(text)).as_deref() {
             None => toml::Value::String(text.to_owned()),
-            // Files of environment variables keep the quotes around a whole value.
+            // Environment files keep the quotes around the whole value.
             Some([only_item])
                 if bracketed.is_none()
                     && *only_item != text
@@ -127,9 +127,11 @@ impl<T: ListItem> SettingValue for Vec<T> {
     }
 }
 
-/// Splits at commas outside quotes. `None` if a quote is misplaced, or a comma may be part of an LDAP name.
+/// Splits at commas outside quotes. Returns `None` if a quote is misplaced, or if a comma might be
+/// part of a DN.
 ///
-/// *Security*: `memberOf=cn=staff,ou=groups` as two rules would admit everybody whose `ou` is `groups`.
+/// *Security*: split into two rules, `memberOf=cn=staff,ou=groups` would admit every user whose
+/// `ou` is `groups`.
 fn split_list(mut rest: &str) -> Option<Vec<&str>> {
     const DN_ATTRIBUTE_TYPES: [&str; 8] = ["cn", "ou", "o", "dc", "c", "l", "st", "uid"];
     let (mut items, mut follows_dn) = (Vec::new(), false);
@@ -165,7 +167,7 @@ fn split_list(mut rest: &str) -> Option<Vec<&str>> {
 
 /// A type that can be in a list.
 pub trait ListItem: SettingValue {
-    /// What a list of them looks like.
+    /// Describes a valid list, for error messages.
     const EXPECTED_LIST: &'static str;
 }
 
@@ -227,7 +229,7 @@ whole_numbers!(u8, u16, u32, usize);
 impl SettingValue for PathBuf {
     const EXPECTED: &'static str = "a path";
 
-    /// A relative path starts at the folder of the configuration file that contains it.
+    /// A relative path is resolved against the directory of the configuration file.
     fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             if text.is_empty() {
@@ -238,14 +240,14 @@ impl SettingValue for PathBuf {
     }
 }
 
-/// A secret text; never shown, and wiped when dropped.
+/// A secret string that is never displayed, and is zeroized on drop.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// The secret itself.
+    /// Returns the secret.
     ///
-    /// *Security*: never log it; compare it only in constant time.
+    /// *Security*: never log it, and compare it only in constant time.
     pub fn reveal(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! `[web]`: the pages that people see.
+//! `[web]`: the pages that users see.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Tests what counts when several sources have a key, and what a node says about a setting that it cannot take.
+//! Tests the precedence of configuration sources, and the errors for rejected cluster-wide
+//! settings.
 
 use super::*;
 use crate::ConfigSources;
@@ -104,7 +105,7 @@ fn invalid_settings_are_reported_and_valid_ones_apply() {
     ]));
     let config = live.load();
     assert!(config.http.rest);
-    // Each of them alone would not fit the default of the other.
+    // This value is valid only together with the longer `max_life`.
     assert_eq!(config.tickets.remember_me.idle.as_secs(), 30 * 86_400);
     assert_eq!(config.tickets.st.life.as_secs(), 10);
     let rejected = live.rejected_settings();
@@ -156,7 +157,7 @@ fn change_is_validated_against_all_sources() {
             Some("\"9h\""),
             "tickets.st.life: \"9h\" is out of range",
         ),
-        // The other value is in the file of this node, or the change would leave one without the other.
+        // These conflict with a value in the node's file, or with another setting.
         (
             "tickets.tgt.max_life",
             Some("\"1h\""),
@@ -216,7 +217,7 @@ fn input_is_converted_to_toml() {
     assert!(input_to_toml("passkeys.allowed", r#"["jdoe", "asmith""#).is_err());
 }
 
-/// What differs between hosts cannot be shared: addresses, paths, certificates, and what a node is.
+/// Addresses, paths, certificates and the node's identity differ between hosts.
 #[test]
 fn per_node_settings_cannot_be_shared() {
     let node_prefixes = [
@@ -236,7 +237,7 @@ fn per_node_settings_cannot_be_shared() {
         let is_path = path_suffixes.iter().any(|suffix| key.ends_with(suffix));
         let is_per_node =
             is_path || spec.secret || node_prefixes.iter().any(|prefix| key.starts_with(prefix));
-        // One node changes the key for all.
+        // Key rotation is cluster-wide: one node rotates the key for all.
         if is_per_node && key != "cluster.rotate_keys_after" {
             assert!(!spec.shareable, "{key}");
         }

@@ -1,6 +1,7 @@
-//! `[[authn.upstream]]`: other providers at which people sign in, one table for each.
+//! `[[authn.upstream]]`: external IdPs, one table each.
 //!
-//! This file has what all providers share, above all the rules for who somebody is. `protocols` has the rest.
+//! This module has the settings common to all protocols, chiefly the rules that map an external
+//! identity to a user name. Protocol-specific settings are in `protocols`.
 
 mod protocols;
 #[cfg(test)]
@@ -23,14 +24,11 @@ pub use protocols::{
     SamlUpstreamConfig, UpstreamClientAuthMethod, UpstreamProtocolConfig, is_secure_url,
 };
 
-/// What Apereo CAS calls the handler of a sign-in at another provider.
+/// The name that Apereo CAS gives to the handler of delegated logins.
 pub const UPSTREAM_HANDLER: &str = UpstreamLogin::HANDLER;
 
-/// Most providers.
 const MAX_UPSTREAMS: usize = 32;
-/// Smallest and largest difference between the clocks that can be allowed.
 const CLOCK_SKEW_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(300));
-/// What providers call a mail address.
 const EMAIL_CLAIMS: [&str; 5] = [
     "email",
     "mail",
@@ -39,7 +37,7 @@ const EMAIL_CLAIMS: [&str; 5] = [
     "urn:oid:1.2.840.113549.1.9.1",
 ];
 
-/// Whether a claim or attribute of this name has a mail address.
+/// Returns whether a claim or attribute of this name holds an email address.
 pub fn is_mail_claim(name: &str) -> bool {
     let last = name.rsplit('/').next().unwrap_or_default();
     EMAIL_CLAIMS
@@ -47,70 +45,74 @@ pub fn is_mail_claim(name: &str) -> bool {
         .any(|mail| mail.eq_ignore_ascii_case(last))
 }
 
-/// The factors that a provider's proof can stand for.
+/// The MFA providers that a login at an external IdP can satisfy.
 const MFA_PROVIDER_IDS: [&str; 3] = ["mfa-gauth", "mfa-webauthn", "mfa-duo"];
 
-/// A mistake in a table: the key and the reason.
+/// The name of an invalid setting, and the reason.
 type InvalidSetting = (&'static str, String);
 
 /// The providers, in the order in which the login page shows them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct UpstreamConfigs(pub Vec<UpstreamConfig>);
 
-/// One provider.
+/// The settings of an external IdP.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UpstreamConfig {
-    /// Its name in addresses, definitions, the audit log and metrics: `client-name` of Apereo CAS.
+    /// The name used in URLs, service definitions, the audit log and metrics. Apereo CAS calls it
+    /// `client-name`.
     pub name: String,
-    /// What people read; by default the name.
+    /// The display name. Defaults to `name`.
     #[serde(default, deserialize_with = "as_value")]
     pub title: Option<TextByLanguage>,
-    /// The address of a picture beside the title.
+    /// The URL of an image shown next to the title.
     pub logo: Option<String>,
-    /// Whom people ask if they cannot sign in this way.
+    /// A help link for users who cannot log in with this IdP.
     #[serde(default, deserialize_with = "as_value")]
     pub help: Option<LinkUrl>,
-    /// Whether people are sent there at once.
+    /// Whether users are redirected to this IdP automatically.
     #[serde(default)]
     pub automatic: bool,
-    /// The attribute or claim that names the person.
+    /// The attribute or claim that identifies the user.
     pub user: String,
-    /// Must match all of its value. If it has a group, that is the name.
+    /// A pattern that must match the whole value of `user`. Its capture group, if any, becomes the
+    /// user name.
     pub user_pattern: Option<String>,
-    /// The value must end in `@` and one of these. The provider alone assigns names there.
+    /// The domains allowed after the `@` in that value. Only this IdP assigns names in them.
     #[serde(default)]
     pub domains: Vec<String>,
-    /// Stands before the name of somebody without an account.
+    /// Prepended to the names of users without a local account.
     pub prefix: Option<String>,
     /// Whether the name is changed to lower case.
     #[serde(default)]
     pub lower_case: bool,
-    /// Whether the person has an account here.
+    /// Whether users must have a local account.
     pub account: LocalAccountPolicy,
-    /// Attributes of which one value must be among these.
+    /// Required attributes. Each must have at least one of the listed values.
     #[serde(default)]
     pub require: BTreeMap<String, Vec<String>>,
-    /// The attributes that come in: the provider's name of each, and its name here.
+    /// The attributes to import, as a map from the IdP's name to the local name.
     #[serde(default)]
     pub attributes: BTreeMap<String, String>,
-    /// Whether these attributes, and the names of people without an account, count in `[console]`.
+    /// Whether rules in `[console]` apply to these attributes and to users without a local account.
     #[serde(default)]
     pub grants_rights: bool,
-    /// What the provider says about a sign-in, and the id of the second factor for which that counts.
+    /// Maps each value that the IdP may assert about a login to the MFA provider id that it
+    /// satisfies.
     #[serde(default)]
     pub factors: BTreeMap<String, String>,
-    /// The attribute or claim in which it says so. By default the authentication context or `acr`, which Castor can ask for.
+    /// The attribute or claim that carries those values. Defaults to the authentication context or
+    /// `acr`, which Castor can request.
     pub factors_in: Option<String>,
-    /// Whether a sign-in counts as one of just now if the provider does not say when it was.
+    /// Whether a login is treated as fresh when the IdP reports no authentication time.
     #[serde(default)]
     pub counts_as_fresh: bool,
-    /// Whether people who sign out here are signed out there, too.
+    /// Whether a logout is propagated to the IdP.
     #[serde(default)]
     pub sign_out: UpstreamLogoutMode,
-    /// How the name stands in the address to which people return; by default as Apereo CAS has it.
+    /// Where the IdP's name appears in the callback URL. The default matches Apereo CAS.
     pub return_by: Option<CallbackUrlStyle>,
-    /// How far the clock of the provider may differ.
+    /// The allowed clock skew.
     #[serde(default = "clock_skew")]
     pub clock_skew: String,
     oidc: Option<OidcUpstreamConfig>,
@@ -120,30 +122,30 @@ pub struct UpstreamConfig {
     header: Option<HeaderUpstreamConfig>,
 }
 
-/// Whether people of a provider have an account in the users file or a directory.
+/// Whether the users of an IdP have an account in the users file or a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LocalAccountPolicy {
-    /// They must have one.
+    /// A local account is required.
     Required,
-    /// They must not: a name that has one is refused.
+    /// Users have no local account. A name that belongs to one is refused.
     None,
 }
 
-/// What happens at the provider when somebody signs out here.
+/// Whether a logout at Castor is propagated to the IdP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UpstreamLogoutMode {
-    /// The last page has a link that signs out there.
+    /// The logout page links to the IdP's logout.
     #[default]
     Offer,
-    /// The browser goes there, and returns.
+    /// The browser is redirected through the IdP's logout.
     Always,
-    /// Nothing.
+    /// The session at the IdP is left alone.
     Never,
 }
 
-/// The form of the address to which people return.
+/// The form of the URL to which the IdP redirects users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CallbackUrlStyle {
@@ -157,7 +159,7 @@ fn clock_skew() -> String {
     "60s".to_owned()
 }
 
-/// Reads a member of a table as a key of this type is read.
+/// Deserializes a field with the parser of its setting type.
 fn as_value<'de, D: Deserializer<'de>, T: SettingValue>(deserializer: D) -> Result<T, D::Error> {
     let value = toml::Value::deserialize(deserializer)?;
     T::from_toml(&value, Path::new("")).map_err(|ValueError(detail)| {
@@ -168,7 +170,8 @@ fn as_value<'de, D: Deserializer<'de>, T: SettingValue>(deserializer: D) -> Resu
 }
 
 impl UpstreamConfig {
-    /// How Castor speaks with it; `None` only in a table that is refused.
+    /// Returns the protocol settings, or `None` unless there is exactly one protocol. Validation
+    /// rules that out.
     pub fn protocol(&self) -> Option<UpstreamProtocolConfig<'_>> {
         let protocols = [
             self.oidc.as_ref().map(UpstreamProtocolConfig::Oidc),
@@ -181,7 +184,7 @@ impl UpstreamConfig {
         configured.next().filter(|_| configured.next().is_none())
     }
 
-    /// The form of the address to which people return.
+    /// Returns the configured form of the callback URL, or the protocol's default.
     pub fn callback_style(&self) -> CallbackUrlStyle {
         let by_query = self.saml.is_some() || self.github.is_some();
         self.return_by.unwrap_or(match by_query {
@@ -190,23 +193,23 @@ impl UpstreamConfig {
         })
     }
 
-    /// How far the clock of the provider may differ.
+    /// Returns the parsed `clock_skew`.
     pub fn allowed_clock_skew(&self) -> Duration {
         parse_duration_in_range(&self.clock_skew, CLOCK_SKEW_RANGE).unwrap_or_default()
     }
 
-    /// Whether people choose one of many providers.
+    /// Returns whether users choose their IdP at a discovery service.
     pub fn is_federation(&self) -> bool {
         let saml = self.saml.as_ref();
         saml.is_some_and(|saml| saml.discovery_url.is_some())
     }
 
-    /// Whether a mail address names the person.
+    /// Returns whether users are identified by an email address.
     pub fn identifies_by_email(&self) -> bool {
         is_mail_claim(&self.user)
     }
 
-    /// The files with secrets that the table names.
+    /// Returns the configured files that contain secrets.
     pub fn secret_files(&self) -> Vec<&PathBuf> {
         match self.protocol() {
             Some(UpstreamProtocolConfig::Oidc(oidc)) => vec![&oidc.client_secret_file],
@@ -217,7 +220,7 @@ impl UpstreamConfig {
         }
     }
 
-    /// All files that the table names.
+    /// Returns all configured files.
     pub fn files(&self) -> Vec<PathBuf> {
         let saml_files = self.saml.iter();
         let saml_files = saml_files.flat_map(|saml| [&saml.metadata_file, &saml.signer_file]);
@@ -225,7 +228,6 @@ impl UpstreamConfig {
         secrets.chain(saml_files.flatten()).cloned().collect()
     }
 
-    /// Lets relative paths start at `base`.
     fn resolve_paths(&mut self, base: &Path) {
         let secrets = [
             self.oidc
@@ -246,7 +248,6 @@ impl UpstreamConfig {
         }
     }
 
-    /// Returns the first mistake.
     fn validate(&self) -> Result<(), InvalidSetting> {
         let invalid = |key, message: &str| Err((key, message.to_owned()));
         let is_allowed = |c: char| c.is_alphanumeric() || "-_. ".contains(c);
@@ -292,7 +293,7 @@ impl UpstreamConfig {
         self.validate_user_mapping()
     }
 
-    /// Refuses rules by which the provider could name somebody who is not its own.
+    /// Rejects rules that would let the IdP assert the name of a user who does not belong to it.
     fn validate_user_mapping(&self) -> Result<(), InvalidSetting> {
         let invalid = |key, message: &str| Err((key, message.to_owned()));
         if self.user.trim().is_empty() {
@@ -359,13 +360,14 @@ impl UpstreamConfig {
         }
     }
 
-    /// What must match all of the value that names a person.
+    /// Compiles `user_pattern`, anchored at both ends.
     ///
     /// # Errors
-    /// What is wrong with `user_pattern`.
+    ///
+    /// Fails if it is not a valid regular expression.
     pub fn compile_user_pattern(&self) -> Result<Option<regex::Regex>, String> {
         let compile = |source: &String| {
-            // Alone first: `a)|(b` must not get out of the anchors.
+            // Compile it unanchored first, so that `a)|(b` cannot escape the anchors.
             regex::Regex::new(source)?;
             regex::Regex::new(&format!("^(?:{source})$"))
         };
@@ -380,7 +382,7 @@ impl UpstreamConfig {
         })
     }
 
-    /// Whether both could give the same name to people without an account.
+    /// Returns whether both IdPs could produce the same name for users without a local account.
     fn namespace_overlaps(&self, other: &Self) -> bool {
         let is_in_both = |domain: &String| {
             let mut others = other.domains.iter();
@@ -402,12 +404,12 @@ impl UpstreamConfig {
 }
 
 impl UpstreamConfigs {
-    /// The provider that alone may give this name to somebody without an account.
+    /// Returns the only IdP that may assert `name` for a user without a local account.
     pub fn find_name_owner(&self, name: &str) -> Option<&UpstreamConfig> {
         let key = UserKey::new(name);
         let name = key.as_str();
         let domain = name.rsplit_once('@').map(|(_, domain)| domain);
-        // The most exact rule wins.
+        // The most specific rule has the lowest rank and wins.
         let rank = |idp: &UpstreamConfig| match (idp.prefix.as_deref(), domain) {
             _ if idp.account == LocalAccountPolicy::Required => None,
             (Some(""), _) => Some(3),

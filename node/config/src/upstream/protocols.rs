@@ -1,4 +1,4 @@
-//! The keys of `[[authn.upstream]]` that belong to one protocol.
+//! The protocol-specific settings of `[[authn.upstream]]`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::{InvalidSetting, as_value};
 use crate::types::Cidr;
 
-/// Parameters of a request that Castor sets itself.
+/// Authorization request parameters that Castor sets itself.
 const RESERVED_PARAMETERS: [&str; 12] = [
     "client_id",
     "code_challenge",
@@ -25,42 +25,43 @@ const RESERVED_PARAMETERS: [&str; 12] = [
     "state",
 ];
 
-/// How Castor speaks with a provider.
+/// The protocol of an external IdP, with its settings.
 #[derive(Clone, Copy, Debug)]
 pub enum UpstreamProtocolConfig<'a> {
     /// OpenID Connect.
     Oidc(&'a OidcUpstreamConfig),
-    /// The OAuth 2 of GitHub.
+    /// GitHub's variant of OAuth 2.
     GitHub(&'a GitHubUpstreamConfig),
     /// SAML 2.
     Saml(&'a SamlUpstreamConfig),
     /// CAS 2 or 3.
     Cas(&'a CasUpstreamConfig),
-    /// The proxy says who it is.
+    /// A trusted proxy identifies the user in a header.
     Header(&'a HeaderUpstreamConfig),
 }
 
-/// A provider of OpenID Connect.
+/// An OpenID Connect provider.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OidcUpstreamConfig {
-    /// Its issuer, below which `/.well-known/openid-configuration` is.
+    /// The issuer URL, which is the base of `/.well-known/openid-configuration`.
     pub issuer: String,
-    /// The address of its discovery document, if it is elsewhere or has parameters.
+    /// The URL of the discovery document, if it is elsewhere or has parameters.
     pub discovery_url: Option<String>,
-    /// How Castor sends its secret. By default in the form if the provider lists that, and else in the header.
+    /// Defaults to `client_secret_post` if the provider supports it, and otherwise to
+    /// `client_secret_basic`.
     pub client_authentication: Option<UpstreamClientAuthMethod>,
-    /// What it calls Castor.
+    /// Castor's client id at the provider.
     pub client_id: String,
-    /// The file with Castor's secret there.
+    /// The file with the client secret.
     pub client_secret_file: PathBuf,
-    /// What Castor asks for.
+    /// The scopes to request, separated by spaces.
     #[serde(default = "oidc_scope")]
     pub scope: String,
-    /// Further parameters of each request, such as `domain_hint`.
+    /// Additional authorization request parameters, such as `domain_hint`.
     #[serde(default)]
     pub parameters: BTreeMap<String, String>,
-    /// The tenants of Entra ID that count, where the issuer is that of many.
+    /// The accepted tenants of a multi-tenant Entra ID issuer.
     #[serde(default)]
     pub tenants: Vec<String>,
 }
@@ -71,47 +72,48 @@ pub enum UpstreamClientAuthMethod {
     /// In the `Authorization` header.
     #[serde(rename = "client_secret_basic")]
     Basic,
-    /// In the form.
+    /// In the request body.
     #[serde(rename = "client_secret_post")]
     Post,
 }
 
-/// GitHub, or a server of GitHub Enterprise.
+/// GitHub or GitHub Enterprise.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GitHubUpstreamConfig {
-    /// The address of GitHub Enterprise Server, or `https://NAME.ghe.com`.
+    /// The URL of GitHub Enterprise Server, or `https://NAME.ghe.com`.
     pub url: Option<String>,
-    /// The address of its API, if it is not the usual one for `url`.
+    /// The API URL, if it differs from the default for `url`.
     pub api_url: Option<String>,
-    /// What it calls Castor.
+    /// Castor's client id at GitHub.
     pub client_id: String,
-    /// The file with Castor's secret there.
+    /// The file with the client secret.
     pub client_secret_file: PathBuf,
 }
 
-/// An identity provider of SAML 2, or a federation of them.
+/// A SAML 2 IdP or federation.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SamlUpstreamConfig {
-    /// Where its metadata is fetched. With `{0}`, each provider is looked up by its entity id when somebody needs it.
+    /// The metadata URL. If it contains `{0}`, each IdP is fetched on demand by its entity id
+    /// (MDQ).
     pub metadata_url: Option<String>,
     /// The file with its metadata.
     pub metadata_file: Option<PathBuf>,
-    /// PEM file with the certificates of which one must have signed the metadata.
+    /// PEM file with the certificates that are trusted to sign the metadata.
     pub signer_file: Option<PathBuf>,
-    /// Its entity id, where the metadata has several.
+    /// The IdP's entity id, if the metadata has several.
     pub provider: Option<String>,
-    /// The discovery service at which people choose one of the providers.
+    /// The discovery service at which users choose their IdP.
     pub discovery_url: Option<String>,
-    /// Providers of a federation count only with one of these entity categories or certifications.
+    /// Restricts a federation to IdPs with one of these entity categories or certifications.
     #[serde(default)]
     pub categories: Vec<String>,
-    /// Castor's entity id there; by default the address of its metadata.
+    /// Castor's entity id as an SP. Defaults to the URL of its metadata.
     pub entity_id: Option<String>,
     /// PEM files, each with an RSA key of Castor and its certificate. The first signs, and all decrypt.
     pub key_files: Vec<PathBuf>,
-    /// The format of the NameID that Castor asks for.
+    /// The NameID format to request.
     pub name_id_format: Option<String>,
 }
 
@@ -119,7 +121,7 @@ pub struct SamlUpstreamConfig {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CasUpstreamConfig {
-    /// Its address, without `/login`.
+    /// The base URL, without `/login`.
     pub url: String,
     /// The version of the protocol: 2 or 3.
     #[serde(default = "cas_version")]
@@ -130,7 +132,7 @@ pub struct CasUpstreamConfig {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HeaderUpstreamConfig {
-    /// The addresses from which headers count. A proxy on a Unix socket needs none.
+    /// The addresses from which the headers are accepted. A proxy on a Unix socket needs no entry.
     #[serde(deserialize_with = "as_value")]
     pub proxies: Vec<Cidr>,
     /// The file with the value of the header `Castor-Proxy-Secret`, which browsers do not know.
@@ -145,7 +147,8 @@ fn cas_version() -> u8 {
     3
 }
 
-/// Whether nobody on the way can read or change what goes to this address: it has TLS, or is on this machine.
+/// Returns whether a URL uses HTTPS, or HTTP on loopback. URLs with user info or a fragment are
+/// rejected.
 pub fn is_secure_url(url: &str) -> bool {
     let Ok(uri) = url.parse::<http::Uri>() else {
         return false;
@@ -178,7 +181,7 @@ fn ensure(condition: bool, key: &'static str, message: &str) -> Result<(), Inval
 }
 
 impl UpstreamProtocolConfig<'_> {
-    /// The word for operators, which also begins its keys.
+    /// Returns the protocol name, which is also the prefix of its settings.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Oidc(_) => "oidc",
@@ -239,7 +242,7 @@ impl OidcUpstreamConfig {
 }
 
 impl SamlUpstreamConfig {
-    /// Whether each provider is looked up when somebody needs it.
+    /// Returns whether the metadata of each IdP is fetched on demand.
     pub fn uses_mdq(&self) -> bool {
         let url = self.metadata_url.as_ref();
         url.is_some_and(|url| url.contains("{0}"))
@@ -251,7 +254,7 @@ impl SamlUpstreamConfig {
         ensure(has_one_source, "saml.metadata_url", message)?;
         if let Some(url) = &self.metadata_url {
             let url = url.replace("{0}", "0");
-            // A signature protects it on the way.
+            // Signed metadata may be fetched over plain HTTP.
             let signed = self.signer_file.as_ref().and(url.strip_prefix("http://"));
             let url_to_check = signed.map_or_else(|| url.clone(), |rest| format!("https://{rest}"));
             require_secure_url("saml.metadata_url", &url_to_check)?;

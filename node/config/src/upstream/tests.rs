@@ -1,4 +1,4 @@
-//! The rules that keep a provider from naming other people.
+//! Tests the rules that keep an external IdP from impersonating other users.
 
 use super::*;
 
@@ -6,7 +6,7 @@ const OIDC: &str =
     r#"oidc = { issuer = "https://id.example.edu", client_id = "c", client_secret_file = "s" }"#;
 const FEDERATION: &str = r#"saml = { metadata_url = "https://mdq.example.org/entities/{0}", signer_file = "f.pem", discovery_url = "https://ds.example.org", key_files = ["k.pem"] }"#;
 
-/// Each table has a protocol and further keys, with `;` between them.
+/// Each table is given as its protocol and its other settings, which are separated by `;`.
 fn parse(tables: &[(&str, &str)]) -> Result<UpstreamConfigs, String> {
     let tables = tables.iter().enumerate().map(|(number, (protocol, keys))| {
         let keys = keys.replace("; ", "\n");
