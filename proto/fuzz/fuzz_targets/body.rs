@@ -1,4 +1,4 @@
-//! libFuzzer on the target `body`.
+//! The libFuzzer entry point for the `body` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `entry`.
+//! The libFuzzer entry point for the `entry` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `envelope`.
+//! The libFuzzer entry point for the `envelope` target.
 
 #![no_main]
 

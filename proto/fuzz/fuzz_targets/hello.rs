@@ -1,4 +1,4 @@
-//! libFuzzer on the target `hello`.
+//! The libFuzzer entry point for the `hello` target.
 
 #![no_main]
 

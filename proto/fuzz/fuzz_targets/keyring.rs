@@ -1,4 +1,4 @@
-//! libFuzzer on the target `keyring`.
+//! The libFuzzer entry point for the `keyring` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `messages`.
+//! The libFuzzer entry point for the `messages` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `names`.
+//! The libFuzzer entry point for the `names` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `sealed`.
+//! The libFuzzer entry point for the `sealed` target.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! libFuzzer on the target `ticket_id`.
+//! The libFuzzer entry point for the `ticket_id` target.
 
 #![no_main]
 

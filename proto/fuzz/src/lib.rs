@@ -1,4 +1,4 @@
-//! The targets' bodies, shared with the test that replays the kept inputs.
+//! The fuzz targets, shared with the test that replays the saved corpus.
 
 #[path = "../../tests/fuzz/targets/mod.rs"]
 pub mod targets;
