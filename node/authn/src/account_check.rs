@@ -1,7 +1,7 @@
-//! Whether somebody may sign in now who types no password: for passkeys, refresh tokens and other providers.
+//! Checks accounts for logins without a password: passkeys, refresh tokens and external IdPs.
 //!
-//! A source that does not answer is no source that says no. So there are three answers, and whoever asks decides what
-//! "not now" means for them.
+//! An unavailable source is not the same as a denial. It is reported separately, and the caller
+//! decides how to handle it.
 
 use castor_user::{Account, AccountId, UserName};
 use castor_util::boxed;
@@ -10,36 +10,37 @@ use super::attributes::IncompleteSource;
 use super::conflicts::{NameCheck, check_name};
 use super::{AccountDetails, AuthenticatorChain, AuthnRejection, HandlerOutcome};
 
-/// What a source knows of somebody whom no sign-in finds any more.
+/// What a source still has of an account that logins no longer find.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccountTrace {
-    /// Whether it has the user name, even for somebody who cannot sign in.
+    /// Whether the user name exists, even for an account that cannot log in.
     pub has_name: bool,
-    /// The present user name of the person with the id.
+    /// The current user name of the account with the given id.
     pub current_name: Option<UserName>,
 }
 
-/// Whether an account may sign in now.
+/// Whether an account may log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccountCheck {
-    /// It may.
+    /// The account is active.
     Allowed(Box<ActiveAccount>),
-    /// It may not, for this reason. A source that finds people by their password only knows nobody here.
+    /// The account may not log in. A source that needs the password for a lookup reports every user
+    /// as unknown.
     Denied(AuthnRejection),
-    /// A source does not answer, so nobody knows. Ask again later, and change nothing until then.
+    /// A source is unavailable. The caller should retry later, and change nothing until then.
     Unavailable,
 }
 
-/// Somebody who may sign in.
+/// An account that may log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveAccount {
-    /// The user, with the attributes that the sources have.
+    /// The user and the user's attributes.
     pub principal: Account,
-    /// What tells them from others with this name, and the state of their password.
+    /// The account id and the state of the password.
     pub details: AccountDetails,
-    /// The name of the handler that knows them.
+    /// The name of the handler that has the account.
     pub handler: &'static str,
-    /// The sources of attributes that did not answer in full.
+    /// The attribute sources whose results are missing or incomplete.
     pub incomplete_sources: Vec<IncompleteSource>,
 }
 
@@ -48,17 +49,17 @@ pub struct ActiveAccount {
 pub enum AccountState {
     /// The account may still be used.
     Active(Box<ActiveAccount>),
-    /// It is disabled or gone.
+    /// The account is disabled or deleted.
     Inactive(AuthnRejection),
-    /// Its source does not answer now.
+    /// Its source is unavailable.
     Unavailable,
-    /// Its source can never be asked without the password, or there is no account.
+    /// Its source needs the password for a lookup, or the user has no local account.
     LookupUnsupported,
 }
 
 impl AuthenticatorChain {
-    /// Whether the account with this name, as sessions have it, may sign in now without a password. An expired password and a
-    /// lock after wrong ones do not count: both are about passwords.
+    /// Checks whether the account with this name, as stored in sessions, may log in without a
+    /// password. Password expiry and lockout are ignored, because they concern only passwords.
     #[boxed]
     pub async fn check_by_name(&self, username: &str) -> AccountCheck {
         match self.find_account(username).await {
@@ -72,8 +73,8 @@ impl AuthenticatorChain {
         }
     }
 
-    /// The same for the person who had this name when their id was stored, whatever they are called now. Whoever has the name
-    /// instead is [`AuthnRejection::UnknownUser`].
+    /// Like `check_by_name`, but for the account with this id, which had `username` and may have
+    /// been renamed. A different account with that name yields [`AuthnRejection::UnknownUser`].
     #[boxed]
     pub async fn check_by_id(&self, username: &UserName, id: &str) -> AccountCheck {
         let is_owner = |account: &ActiveAccount| account.details.account_id.matches(id);
@@ -104,7 +105,7 @@ impl AuthenticatorChain {
                 AccountCheck::Denied(AuthnRejection::UnknownUser)
             }
             AccountCheck::Allowed(account) => {
-                // The sign-in goes on, and needs no second search.
+                // Cache the id, so that the rest of the login needs no second search.
                 let (name, identity) = (
                     account.principal.name.clone(),
                     account.details.account_id.clone(),
@@ -123,7 +124,7 @@ impl AuthenticatorChain {
         let handlers = self.handlers.load();
         let result = match handlers.iter().find(|h| h.name() == handler) {
             Some(source) if !source.supports_lookup() => return AccountState::LookupUnsupported,
-            // No other source is asked: there the name may be that of another user.
+            // Do not try other sources, where the name may belong to another user.
             Some(source) => match source.check_account(username.as_str()).await {
                 HandlerOutcome::Accepted(principal, details) => Ok(ActiveAccount {
                     principal,
@@ -163,7 +164,8 @@ impl AuthenticatorChain {
         }
     }
 
-    /// Adds the attributes of the further sources; `None` if a required one does not answer.
+    /// Adds the attributes from the attribute sources. Returns `None` if a required one is
+    /// unavailable.
     #[boxed]
     pub async fn add_attributes(&self, mut account: ActiveAccount) -> Option<ActiveAccount> {
         account.incomplete_sources = self
@@ -173,7 +175,8 @@ impl AuthenticatorChain {
         Some(account)
     }
 
-    /// Whether an account has this name in any spelling, even one that cannot sign in; `None` if a source cannot tell.
+    /// Returns whether any account, even a disabled one, has this name in any spelling. Returns
+    /// `None` if a source cannot be searched.
     #[boxed]
     pub async fn is_name_taken(&self, username: &str) -> Option<bool> {
         for handler in self.handlers.load().iter() {
@@ -187,14 +190,14 @@ impl AuthenticatorChain {
         Some(false)
     }
 
-    /// Whether a source finds people only by their password.
+    /// Returns whether any source needs the password to find a user.
     pub fn has_unsearchable_source(&self) -> bool {
         self.handlers
             .iter()
             .any(|handler| !handler.supports_lookup())
     }
 
-    /// What tells the user with this name from others. The name is that of a session.
+    /// Returns the account id for a session's user name. The result is cached.
     #[boxed]
     pub async fn account_id(&self, username: &UserName) -> AccountId {
         if let Some(cached) = self.account_ids.get(username).await {
@@ -208,12 +211,12 @@ impl AuthenticatorChain {
         id
     }
 
-    /// The same without what is remembered since the last sign-in.
+    /// Looks up the account id, bypassing the cache.
     #[boxed]
     pub async fn account_id_uncached(&self, username: &UserName) -> AccountId {
         match self.find_account(username.as_str()).await {
             Ok(account) => account.details.account_id,
-            // Such a source tells it only at the sign-in.
+            // An unsearchable source returns the id only at login.
             Err(AccountCheck::Denied(AuthnRejection::UnknownUser))
                 if self.has_unsearchable_source() =>
             {
@@ -223,19 +226,19 @@ impl AuthenticatorChain {
         }
     }
 
-    /// The user with this name, and the name of the handler. Where a silent source must not look like an unknown user, use
-    /// [`AuthenticatorChain::check_by_name`].
+    /// Returns a user and the name of the user's handler. To distinguish an outage from an unknown
+    /// user, use [`AuthenticatorChain::check_by_name`].
     #[boxed]
     pub async fn look_up_user(&self, username: &str) -> Option<(Account, &'static str)> {
         let mut account = self.find_account(username).await.ok()?;
-        // The log has the sources that do not answer.
+        // Failures are already logged.
         self.attribute_sources
             .add_all(&mut account.principal, account.handler)
             .await;
         Some((account.principal, account.handler))
     }
 
-    /// The same without attributes of further sources.
+    /// Finds an account, without querying the attribute sources.
     async fn find_account(&self, username: &str) -> Result<ActiveAccount, AccountCheck> {
         let mut had_outage = false;
         let handlers = self.handlers.load();
@@ -269,7 +272,8 @@ impl AuthenticatorChain {
                 HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) if handler.is_optional() => {
                     had_outage = true
                 }
-                // The name may exist here, and the next handler may have another person with the same name.
+                // The user may exist here, and the next handler may have a different user with the
+                // same name.
                 HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
                     return Err(AccountCheck::Unavailable);
                 }

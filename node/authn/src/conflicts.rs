@@ -1,7 +1,8 @@
-//! Names that belong to more than one account.
+//! Detects user names that belong to more than one account.
 //!
-//! The first source that has a name decides, and hides the account of a later one. That is allowed, and reported. A name that
-//! equals another account's only after Castor has normalized it is refused.
+//! The first source that has a name takes precedence, and shadows the account in a later source.
+//! That is allowed, but reported. A login is rejected if its name equals another account's only
+//! after normalization.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tokio::sync::Semaphore;
 
 use super::{Authenticator, AuthenticatorChain, AuthnRejection, HandlerOutcome};
 
-/// A user's logins cause one search of the other sources in this time.
+/// A user's logins trigger at most one search of the other sources per interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 const MAX_CACHED_CHECKS: u64 = 100_000;
 const MAX_CONCURRENT_CHECKS: usize = 2;
@@ -23,15 +24,15 @@ const MAX_CONCURRENT_CHECKS: usize = 2;
 /// Whether an account may use its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameCheck {
-    /// It may.
+    /// There is no conflict.
     Free,
     /// The name belongs, or may belong, to another account.
     Taken,
-    /// A source does not answer.
+    /// A source is unavailable.
     Unavailable,
 }
 
-/// Who has a name that differs from a user's name only in case.
+/// The owner of a name that differs from a user's name only in case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaseVariantOwner {
     /// It is another spelling of the user's own name.
@@ -40,11 +41,11 @@ pub enum CaseVariantOwner {
     OtherAccount,
     /// No searchable source has it.
     NotFound,
-    /// A source does not answer.
+    /// A source is unavailable.
     Unavailable,
 }
 
-/// The results of the checks after logins.
+/// Caches the results of the conflict checks that follow logins.
 #[derive(Clone)]
 pub(crate) struct ConflictLog {
     has_conflict: Cache<(UserName, &'static str), bool>,
@@ -64,13 +65,13 @@ impl Default for ConflictLog {
 }
 
 impl AuthenticatorChain {
-    /// Finds out whether the name in a stored document is that of `user`.
+    /// Determines whether the name in a stored document refers to `user`.
     #[boxed]
     pub async fn find_case_variant_owner(&self, stored: &str, user: &UserName) -> CaseVariantOwner {
         let mut result = CaseVariantOwner::NotFound;
         for source in self.handlers.load().iter() {
             match source.check_account(stored).await {
-                // An earlier source that does not answer may have the name.
+                // An earlier source that is unavailable may also have the name.
                 HandlerOutcome::Accepted(account, _) if account.name == *user => {
                     return if result == CaseVariantOwner::NotFound {
                         CaseVariantOwner::SameAccount
@@ -83,7 +84,7 @@ impl AuthenticatorChain {
                 HandlerOutcome::Rejected(AuthnRejection::UnknownUser)
                 | HandlerOutcome::Busy
                 | HandlerOutcome::Unavailable(_) => result = CaseVariantOwner::Unavailable,
-                // The user's own account is active, so a disabled one is another.
+                // The user's own account is active, so a disabled one must be a different account.
                 HandlerOutcome::Accepted(..)
                 | HandlerOutcome::Rejected(_)
                 | HandlerOutcome::Restricted(_) => {
@@ -94,7 +95,7 @@ impl AuthenticatorChain {
         result
     }
 
-    /// Calls [`find_sources`] for the sources in force.
+    /// Calls [`find_sources`] with the current handlers.
     #[boxed]
     pub async fn find_sources(&self, name: &str, except: Option<&str>) -> Vec<&'static str> {
         let handlers = self.handlers.load();
@@ -102,7 +103,8 @@ impl AuthenticatorChain {
         find_sources(&sources, name, except).await
     }
 
-    /// The users for whom this node has recently logged a conflict, each with the source of the login.
+    /// Returns the users for whom this node recently logged a conflict, each with the source of the
+    /// login.
     pub fn recent_conflicts(&self) -> BTreeSet<(UserName, &'static str)> {
         let checked = self.conflicts.has_conflict.iter();
         checked
@@ -126,7 +128,8 @@ impl AuthenticatorChain {
             .await;
     }
 
-    /// Searches the other sources in the background, so that their outage delays no login. Under load a later login does it.
+    /// Searches the other sources in the background, so that an outage there does not delay the
+    /// login. Under load, the check is left to a later login.
     pub(crate) fn report_conflict(&self, user: &UserName, source: &'static str) {
         let key = (user.clone(), source);
         if self.handlers.len() < 2 || self.conflicts.has_conflict.contains_key(&key) {
@@ -157,7 +160,7 @@ impl AuthenticatorChain {
     }
 }
 
-/// Checks the name of the account that the source at `position` has found for `typed`.
+/// Checks the name of the account that the source at `position` found for the `entered` name.
 pub async fn check_name(
     sources: &[&dyn Authenticator],
     position: usize,
@@ -196,7 +199,8 @@ pub async fn check_name(
     NameCheck::Free
 }
 
-/// The searchable sources that have this name in any case. Those that do not answer are left out.
+/// Returns the searchable sources that have this name, ignoring case. Unavailable sources are
+/// skipped.
 pub async fn find_sources(
     sources: &[&dyn Authenticator],
     name: &str,

@@ -1,11 +1,12 @@
-//! The hashes with which passwords for unknown names are compared.
+//! Selects the dummy hash that is verified for an unknown user name.
 //!
-//! A refusal takes as long as the hash costs, and hashes in one file may have different costs: after a change of the
-//! default, each user gets the new cost with the next password. If all unknown names had one cost, the time would show
-//! that a name with another cost exists.
+//! The duration of a rejection depends on the cost of the hash. One file can have several costs,
+//! because after a change of the default, each user gets the new cost only with the next password.
+//! If all unknown names had the same cost, any other duration would reveal an existing user.
 //!
-//! The costs of unknown names are distributed like those of the users in the file. A name keeps its cost on every node
-//! and after a restart, but some names change it when the file changes.
+//! The costs of unknown names therefore have the same distribution as those in the file. A name has
+//! the same cost on every node and after a restart, although a change to the file reassigns some
+//! names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +19,20 @@ use castor_util::clock::Rng;
 
 /// The key that assigns costs to unknown names.
 ///
-/// *Security*: whoever has the key can tell from the time of a refusal which names are unknown.
+/// *Security*: with this key, an attacker could identify unknown names from the timing of
+/// rejections.
 #[derive(Clone)]
 pub struct DummyHashKey(Zeroizing<[u8; 32]>);
 
 impl DummyHashKey {
-    /// The key of the cluster. If each node had its own, the time for a name would differ between nodes.
+    /// Derives the cluster-wide key. With a key per node, the timing for a name would differ
+    /// between nodes.
     pub fn from_keyring(ring: &KeyRing) -> Self {
         let key = ring.current().subkey(KeyPurpose::UnknownName);
         Self(Zeroizing::new(*key))
     }
 
-    /// A random key, for a node without a cluster.
+    /// Generates a key, for a node without a cluster.
     pub fn random(rng: &Rng) -> Self {
         Self(Zeroizing::new(rng.bytes()))
     }
@@ -41,10 +44,10 @@ impl std::fmt::Debug for DummyHashKey {
     }
 }
 
-/// The costs of the hashes in a users file.
+/// The distribution of hash costs in a users file.
 #[derive(Debug)]
 pub struct CostDistribution {
-    /// A hash for each cost, cheapest first, with the number of users who have this cost or a lower one.
+    /// A dummy hash for each cost, cheapest first, with the cumulative number of users.
     dummies: Vec<(u64, Arc<StoredHash>)>,
     users: u64,
     /// Used if the file has no users.
@@ -52,7 +55,7 @@ pub struct CostDistribution {
 }
 
 impl CostDistribution {
-    /// Takes the number of users for each cost.
+    /// Creates the distribution from the number of users with each cost.
     pub fn new(users: BTreeMap<Argon2Cost, u32>, rng: &Rng) -> Self {
         let dummy = |cost| Arc::new(StoredHash::dummy(cost, rng));
         let mut cumulative = 0;
@@ -67,10 +70,10 @@ impl CostDistribution {
         }
     }
 
-    /// The hash with which the password for an unknown name is compared.
+    /// Returns the hash to verify for an unknown name.
     ///
-    /// The digest of the name picks a position in the list of users, sorted by cost. When a few users change their
-    /// cost, only names near the border between two costs change theirs.
+    /// A keyed hash of the name selects a position in the list of users, sorted by cost. When a few
+    /// users change their cost, only names near the boundary between two costs are reassigned.
     pub fn dummy_hash(&self, name: &str, key: &DummyHashKey) -> &Arc<StoredHash> {
         let [a, b, c, d, ..] = *blake3::keyed_hash(&key.0, name.as_bytes()).as_bytes();
         let position = (u64::from(u32::from_le_bytes([a, b, c, d])) * self.users) >> 32;
@@ -88,7 +91,8 @@ mod tests {
 
     const SAMPLE_SIZE: usize = 10_000;
 
-    /// The number of passes for each of many unknown names, if `users` users have 1, 2, 3… passes.
+    /// Returns the passes assigned to many unknown names. `users[i]` is the number of users with
+    /// `i + 1` passes.
     fn assigned_passes(users: &[u32], key: &DummyHashKey, seed: u64) -> Vec<u32> {
         let cost = |passes| Argon2Cost {
             passes,

@@ -1,4 +1,4 @@
-//! The user name and password that a user typed, within limits.
+//! The user name and password of a login attempt.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use castor_user::{TypedName, UserNameError};
 
 pub use castor_user::name::MAX_USERNAME_BYTES;
 
-/// Longest password, in bytes.
+/// The size limit of a password.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 
 /// A user name and a password; the password is wiped from memory when dropped.
@@ -34,10 +34,12 @@ pub enum CredentialError {
 }
 
 impl PasswordCredential {
-    /// Checks what a person typed or a program sent. The user name is the one that [`AuthnConfig::parse_typed_name`] says.
+    /// Validates input from a user or an API client, and transforms the user name with
+    /// [`AuthnConfig::parse_typed_name`].
     ///
     /// # Errors
-    /// As [`PasswordCredential::new`].
+    ///
+    /// As for [`Credential::new`].
     pub fn from_input(
         username: &str,
         password: &str,
@@ -48,10 +50,12 @@ impl PasswordCredential {
         Ok(credential)
     }
 
-    /// Checks a user name and a password as they are. Blanks around the user name are dropped, because the keyboards of telephones add them.
+    /// Validates a user name and a password. The user name is trimmed, because phone keyboards add
+    /// spaces.
     ///
     /// # Errors
-    /// The user name or password is empty or too long, or the user name has control characters.
+    ///
+    /// Fails if either is empty or too long, or the user name has control characters.
     pub fn new(username: &str, password: &str) -> Result<Self, CredentialError> {
         let username = TypedName::new(username);
         if password.is_empty() {
@@ -71,12 +75,12 @@ impl PasswordCredential {
         })
     }
 
-    /// The user name.
+    /// Returns the user name.
     pub fn username(&self) -> &str {
         self.username.as_str()
     }
 
-    /// The password, for handlers only.
+    /// Returns the password. Only handlers should call this.
     pub fn password(&self) -> &Zeroizing<String> {
         &self.password
     }

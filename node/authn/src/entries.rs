@@ -1,7 +1,8 @@
-//! Reads each entry of a users file separately.
+//! Parses each entry of a users file separately.
 //!
-//! A mistake affects only its own entry, so a user who is disabled or removed in the same edit still loses access. If
-//! an entry cannot be parsed, its text is searched for the user name and for `disabled`.
+//! An error affects only its own entry, so a user who is disabled or removed in the same edit still
+//! loses access. If an entry cannot be parsed, its text is searched for the user name and for
+//! `disabled`.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -10,10 +11,8 @@ use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_user::attributes::Attributes;
 use castor_util::text::look_alike_hint;
 
-/// Most mistakes that are reported.
 const MAX_REPORTED_ERRORS: usize = 100;
 
-/// The beginning of every password hash in a users file.
 const HASH_PREFIX: &str = "$argon2";
 
 #[derive(Deserialize)]
@@ -35,13 +34,12 @@ struct RawUser {
     disabled: bool,
 }
 
-/// One user, as in the file.
+/// A syntactically valid `[[user]]` table.
 pub(super) struct UserEntry {
     pub(super) line: usize,
     pub(super) name: String,
     pub(super) password_line: usize,
     pub(super) password: String,
-    /// Or what is wrong with them.
     pub(super) attributes: Result<Attributes, String>,
     /// `disabled = true` is among the attributes.
     pub(super) has_misplaced_disabled: bool,
@@ -49,7 +47,7 @@ pub(super) struct UserEntry {
     pub(super) disabled: bool,
 }
 
-/// A mistake and its line.
+/// An error in a users file, with its line number.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UserEntryError {
     pub(super) line: usize,
@@ -57,7 +55,7 @@ pub(super) struct UserEntryError {
 }
 
 impl std::fmt::Display for UserEntryError {
-    /// Leaves out values, because the text appears where personal data must not.
+    /// Omits values, because the message appears in places that must not contain personal data.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let message = match self.message.split_once("string \"") {
             // The hash may be the value of the wrong key.
@@ -74,11 +72,11 @@ impl std::fmt::Display for UserEntryError {
     }
 }
 
-/// The user of an entry that cannot be read.
+/// What can be recovered from an entry that does not parse.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct InvalidEntry {
     pub(super) name: String,
-    /// The entry may disable the user.
+    /// Whether the entry appears to set `disabled`.
     pub(super) may_disable: bool,
 }
 
@@ -88,14 +86,12 @@ pub(super) struct ParsedEntries {
     pub(super) valid: Vec<UserEntry>,
     pub(super) invalid: Vec<InvalidEntry>,
     pub(super) errors: Vec<UserEntryError>,
-    /// At least one entry cannot be read and does not show its user, or the file ends in the middle of its last line: it may be cut
-    /// off there.
+    /// Whether an invalid entry has no recognizable user name, or the file may be truncated.
     pub(super) has_unidentified: bool,
     /// The first line of the last entry, if the file ends before this entry is complete.
     pub(super) truncated_at: Option<usize>,
 }
 
-/// Reads every entry that can be read.
 pub(super) fn parse_entries(text: &str) -> ParsedEntries {
     let mut entries = ParsedEntries::default();
     let mut may_be_split_wrongly = false;
@@ -123,7 +119,8 @@ pub(super) fn parse_entries(text: &str) -> ParsedEntries {
         may_be_split_wrongly |=
             block.contains("\"\"\"") || block.contains("'''") || !block.starts_with("[[user]]");
     }
-    // A line of a multi-line string can look like a table, and a table of attributes can be written in unusual ways.
+    // The split can be wrong: a line in a multi-line string can look like a table header, and an
+    // attributes table can have unusual syntax.
     let mut whole = ParsedEntries::default();
     if may_be_split_wrongly && whole.parse_block(text, 1).is_ok() {
         return whole;
@@ -132,7 +129,7 @@ pub(super) fn parse_entries(text: &str) -> ParsedEntries {
 }
 
 impl ParsedEntries {
-    /// Adds all users of a part that starts at line `first`, or none of them.
+    /// Adds either all users in a block or none.
     fn parse_block(&mut self, text: &str, first_line: usize) -> Result<(), UserEntryError> {
         let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
         let line_of = |offset: usize| first_line + line_ends.partition_point(|end| *end < offset);
@@ -164,7 +161,6 @@ impl ParsedEntries {
     }
 }
 
-/// The attributes of a user, as written in a file.
 fn parse_attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
     let mut attributes = Vec::with_capacity(table.len());
     let mut bytes = 0;
@@ -202,7 +198,8 @@ fn scalar_to_string(value: &toml::Value) -> Option<String> {
     }
 }
 
-/// Splits a text at each table that is not part of a user; each part comes with the number of its first line.
+/// Splits the text before each table that is not a user's subtable. Returns each block with the
+/// number of its first line.
 fn split_blocks(text: &str) -> Vec<(usize, &str)> {
     let mut blocks = Vec::new();
     let (mut start, mut first_line, mut offset) = (0, 1, 0);
@@ -219,7 +216,7 @@ fn split_blocks(text: &str) -> Vec<(usize, &str)> {
     blocks
 }
 
-/// Whether a value is another way to write `false`, by an author who does not know TOML.
+/// Returns whether a value is meant as `false`, even if it is not valid TOML.
 fn is_falsy(value: &str) -> bool {
     let value = value.to_lowercase();
     // A truncated file can end within the word.
@@ -227,7 +224,7 @@ fn is_falsy(value: &str) -> bool {
         || !value.is_empty() && "false".starts_with(&value)
 }
 
-/// The user of an entry that cannot be read, if the text shows the name.
+/// Scans an unparsable entry for its user name and `disabled`.
 fn identify_invalid_entry(block: &str) -> Option<InvalidEntry> {
     let value = |key: &str| {
         let mut lines = block.lines();

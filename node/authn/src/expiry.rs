@@ -1,5 +1,5 @@
-//! When a password expires, according to the directory: from the answer to a bind, or from the entry. The entry also says when
-//! the account itself ends.
+//! Determines password expiry, account expiry and lockout from a directory entry or a bind
+//! response.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,12 +18,12 @@ pub(super) const PASSWORD_EXPIRY_ATTRS: [&str; 2] = [
     "msDS-UserPasswordExpiryTimeComputed",
 ];
 
-/// Attributes with the end of an account: FreeIPA's, Active Directory's, and that of Unix accounts.
+/// The attributes of FreeIPA, Active Directory and Unix accounts.
 pub(super) const ACCOUNT_EXPIRY_ATTRS: [&str; 3] =
     ["krbPrincipalExpiration", "accountExpires", "shadowExpire"];
 
-/// Attributes and values of a password that an administrator has set, and that its owner must change: of OpenLDAP, of Active
-/// Directory, and of 389 Directory Server.
+/// The values that mark a password as reset by an administrator, so that the user must change it:
+/// in OpenLDAP, Active Directory and 389 Directory Server.
 pub(super) const RESET_MARKERS: [(&str, &str); 3] = [
     ("pwdReset", "TRUE"),
     ("pwdLastSet", "0"),
@@ -54,7 +54,7 @@ const CHANGE_TIME_ATTRS: [&str; 6] = [
 /// Seconds from 1601, the epoch of Active Directory, to 1970.
 const FILETIME_OFFSET_SECS: i64 = 11_644_473_600;
 
-/// The attributes that this module reads. A directory returns most of them only on request.
+/// Returns the attributes that this module reads. A directory returns most of them only on request.
 pub(super) fn required_attributes() -> BTreeSet<&'static str> {
     let resets = RESET_MARKERS.map(|(name, _)| name);
     BTreeSet::from_iter(
@@ -69,11 +69,12 @@ pub(super) fn required_attributes() -> BTreeSet<&'static str> {
     )
 }
 
-/// Whether a user with the right password has to change it first. FreeIPA accepts an expired password, so this checks
-/// the entry. Active Directory refuses it by itself, and its entry may be older than the password.
+/// Returns whether a user must change the password after a successful bind. FreeIPA accepts an
+/// expired password, so its entry is checked. Active Directory rejects one itself, and its entry
+/// may be older than the password.
 pub fn must_change(entry: &Entry, warning: Option<ExpiryWarning>, now: Timestamp) -> bool {
     let is_expired = |text| parse_generalized_time(text).is_some_and(|expiry| expiry <= now);
-    // A user with grace sign-ins left is not asked, because each attempt would use one up.
+    // Do not force a change while grace logins remain, because each attempt would use one.
     !matches!(warning, Some(ExpiryWarning::GraceLogins(_)))
         && entry.text(PASSWORD_EXPIRY_ATTRS[0]).is_some_and(is_expired)
 }
@@ -83,7 +84,7 @@ pub(super) fn password_version(entry: &Entry) -> PasswordVersion {
     PasswordVersion::from_values(CHANGE_TIME_ATTRS.map(|name| entry.text(name).unwrap_or_default()))
 }
 
-/// The notice for a user whose password expires soon.
+/// Returns a warning if the password expires soon.
 pub(super) fn expiry_warning(
     entry: &Entry,
     from_bind: Option<ExpiryWarning>,
@@ -116,7 +117,7 @@ fn password_expiry(entry: &Entry) -> Option<Timestamp> {
     parse_filetime(entry.text(active_directory)?)
 }
 
-/// A time as Active Directory writes it; `None` for never.
+/// Parses an Active Directory timestamp. Returns `None` for "never".
 fn parse_filetime(text: &str) -> Option<Timestamp> {
     // The highest number means never, and is too large for a date.
     let ticks: i64 = text.parse().ok()?;
@@ -126,7 +127,7 @@ fn parse_filetime(text: &str) -> Option<Timestamp> {
         .filter(|_| (1..i64::MAX).contains(&ticks))
 }
 
-/// Whether the entry alone says that the password must be changed.
+/// Returns whether the entry alone shows that the password must be changed.
 pub(super) fn is_reset(entry: &Entry, now: Timestamp) -> bool {
     let has_marker = |(name, value): &(&str, &str)| {
         entry
@@ -136,11 +137,11 @@ pub(super) fn is_reset(entry: &Entry, now: Timestamp) -> bool {
     RESET_MARKERS.iter().any(has_marker) || must_change(entry, None, now)
 }
 
-/// Why the directory would refuse the right password, as far as the entry shows it.
+/// Returns why the directory would reject the correct password, as far as the entry shows.
 pub(super) fn find_password_problem(entry: &Entry, now: Timestamp) -> Option<AuthnRejection> {
     let [flags, locked_since, locked_until, intruder] = LOCKOUT_ATTRS.map(|name| entry.text(name));
     let flags: u32 = flags.and_then(|text| text.parse().ok()).unwrap_or(0);
-    // The epoch stands for a lockout without an end.
+    // The Unix epoch marks a permanent lockout.
     let is_locked = |time| time > now || time == Timestamp::UNIX_EPOCH;
     if flags & UF_LOCKOUT != 0
         || locked_since.is_some()
@@ -159,7 +160,8 @@ pub(super) fn find_password_problem(entry: &Entry, now: Timestamp) -> Option<Aut
     (time <= now).then_some(AuthnRejection::PasswordExpired)
 }
 
-/// The notice for somebody who types no password. One that has expired does so in 0 seconds.
+/// Returns the warning for a login without a password. An expired password is reported as expiring
+/// in 0 seconds.
 pub(super) fn expiry_warning_without_bind(
     entry: &Entry,
     warn_before: Duration,
@@ -174,7 +176,6 @@ pub(super) fn expiry_warning_without_bind(
     )
 }
 
-/// Whether the account has ended.
 pub(super) fn is_account_expired(entry: &Entry, now: Timestamp) -> bool {
     let [ipa, active_directory, unix] = ACCOUNT_EXPIRY_ATTRS.map(|name| entry.text(name));
     let days = unix

@@ -5,7 +5,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 /// A blocking semaphore of bytes.
 pub(crate) struct HashMemoryLimiter {
     limit: u64,
-    /// Held by the thread that waits, so that cheap checks cannot starve an expensive one.
+    /// Held by the waiting thread, so that cheap checks cannot starve an expensive one.
     queue: Mutex<()>,
     used: Mutex<u64>,
     released: Condvar,

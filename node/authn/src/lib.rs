@@ -1,22 +1,23 @@
-//! Authentication: checks user names and passwords.
+//! Authenticates users by name and password.
 //!
-//! - [`AuthenticatorChain`]: the configured handlers, asked in order; other modules call only this
-//! - [`Authenticator`]: the trait of a handler
-//! - [`AuthenticatorChain::check_by_name`]: whether somebody may sign in now who types no password
-//! - [`expiry`]: when a password expires
-//! - [`mod@file`]: users from a TOML file
-//! - [`ldap`]: users of a directory
-//! - [`sql`]: users of a database
-//! - [`attributes`]: attributes from further sources
-//! - [`costs`]: the time that the refusal of an unknown name takes
-//! - [`password`]: Argon2id on a few threads of low priority
-//! - [`unicode`]: makes names and passwords independent of the keyboard
-//! - [`throttle`]: slows down clients whose sign-ins fail, counted for the whole cluster
+//! - [`AuthenticatorChain`]: tries the configured handlers in order. It is the entry point for
+//!   other crates
+//! - [`Authenticator`]: the trait that handlers implement
+//! - [`AuthenticatorChain::check_by_name`]: checks an account for a login without a password
+//! - [`expiry`]: password expiry
+//! - [`mod@file`]: users in a TOML file
+//! - [`ldap`]: users in a directory
+//! - [`sql`]: users in a database
+//! - [`attributes`]: attributes from additional sources
+//! - [`costs`]: the hash cost to simulate for an unknown user
+//! - [`password`]: Argon2id on a small pool of low-priority threads
+//! - [`unicode`]: Unicode normalization of names and passwords
+//! - [`throttle`]: cluster-wide rate limits on failed logins
 //!
-//! A wrong password, an unknown user and a disabled account get the same text; only the audit record has the reason.
-//! They also take the same time: the refusal of an unknown name costs as much as a hash in the file. With several
-//! handlers, all refusals are delayed to the same moments instead. Only a user with the right password learns what is
-//! wrong with the account.
+//! A wrong password, an unknown user and a disabled account all produce the same message, and only
+//! the audit log has the reason. They also take the same time, because a hash is computed for an
+//! unknown user too. With several handlers, rejections are delayed to fixed steps. The state of an
+//! account is disclosed only after the correct password.
 
 mod account_check;
 
@@ -65,11 +66,10 @@ pub use password_version::PasswordVersion;
 pub use reloadable::{ReloadableIter, ReloadableList};
 pub use throttle::{Throttle, Throttled};
 
-/// With several handlers, refusals are sent at multiples of this time. A hash or an answer of a directory is usually
-/// faster.
+/// With several handlers, a rejection is delayed to a multiple of this. A hash or a directory
+/// response is usually faster.
 const REJECTION_DELAY_STEP: Duration = Duration::from_millis(700);
 
-/// How long it is remembered who has signed in, and for how many people.
 const ACCOUNT_ID_CACHE_TTL: Duration = Duration::from_secs(60);
 const ACCOUNT_ID_CACHE_SIZE: u64 = 100_000;
 
@@ -78,27 +78,28 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A handler: one source of users.
 pub trait Authenticator: Send + Sync {
-    /// Its name in metrics, audit and the `successfulAuthenticationHandlers` attribute.
+    /// Returns the handler's name for metrics, the audit log and the
+    /// `successfulAuthenticationHandlers` attribute.
     fn name(&self) -> &'static str;
 
-    /// Checks a credential. Takes about the same time for an unknown user.
+    /// Verifies a credential. This must take about the same time for an unknown user.
     fn authenticate<'a>(
         &'a self,
         credential: &'a PasswordCredential,
     ) -> BoxFuture<'a, HandlerOutcome>;
 
-    /// Takes as long as a wrong password, after no handler has known the name.
+    /// Takes as long as verifying a wrong password. Called when no handler has the user.
     fn simulate_check<'a>(&'a self, _credential: &'a PasswordCredential) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
 
-    /// Whether the user with this name may sign in now, without a password check. The name is that of a session, or one that
-    /// somebody has typed.
+    /// Checks whether a user may log in, without verifying a password. The name comes from a
+    /// session or from user input.
     fn check_account<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, HandlerOutcome> {
         Box::pin(async { HandlerOutcome::Rejected(AuthnRejection::UnknownUser) })
     }
 
-    /// What is left here of somebody with this name and this id; `None` if the source does not answer.
+    /// Looks for an account by name and by id. Returns `None` if the source is unavailable.
     fn trace_account<'a>(
         &'a self,
         _username: &'a str,
@@ -107,37 +108,42 @@ pub trait Authenticator: Send + Sync {
         Box::pin(async { Some(AccountTrace::default()) })
     }
 
-    /// Whether this handler can say without a password that nobody has a name.
+    /// Returns whether this handler can look up a user without a password.
     fn supports_lookup(&self) -> bool {
         true
     }
 
-    /// Whether this handler has the name, even if the user cannot sign in; `None` if the source does not answer.
+    /// Returns whether this handler has the user, even one who cannot log in. Returns `None` if the
+    /// source is unavailable.
     fn has_user<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async { Some(false) })
     }
 
-    /// The same for any spelling of the name, and for people whom a filter leaves out.
+    /// Like `has_user`, but also matches other spellings of the name, and users that a filter
+    /// excludes.
     fn is_name_taken<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         self.has_user(username)
     }
 
-    /// Whether the user with this name went from here with so many others that the source may be incomplete.
+    /// Returns whether the user disappeared together with so many others that the source may be
+    /// incomplete.
     fn is_bulk_removed(&self, _username: &str) -> bool {
         false
     }
 
-    /// Whether the next handler is asked while this one does not answer. Then no name may exist in both.
+    /// Returns whether to try the next handler while this one is unavailable. The two must then
+    /// have no user names in common.
     fn is_optional(&self) -> bool {
         false
     }
 
-    /// Whether users can change an expired password here.
+    /// Returns whether users can change an expired password through this handler.
     fn supports_password_change(&self) -> bool {
         false
     }
 
-    /// Changes the password after one check of the old one; `None` if the handler does not have the name.
+    /// Changes a password, verifying the old one once. Returns `None` if this handler does not have
+    /// the user.
     fn change_password<'a>(
         &'a self,
         credential: &'a PasswordCredential,
@@ -146,7 +152,7 @@ pub trait Authenticator: Send + Sync {
         Box::pin(self.reject_password_change(credential))
     }
 
-    /// Answers that passwords cannot be changed here, but only to a user with the right password.
+    /// Reports that password changes are unsupported, but only if the old password is correct.
     fn reject_password_change<'a>(
         &'a self,
         credential: &'a PasswordCredential,
@@ -168,7 +174,7 @@ pub trait Authenticator: Send + Sync {
         })
     }
 
-    /// Its metrics, if it has any.
+    /// Returns the handler's metrics.
     fn metrics(&self) -> Vec<Box<dyn Collector>> {
         Vec::new()
     }
@@ -176,17 +182,17 @@ pub trait Authenticator: Send + Sync {
     /// Calls `visit` for every user name that the source can list, in no particular order.
     fn visit_names(&self, _visit: &mut dyn FnMut(&str)) {}
 
-    /// Calls `visit` for the name of every attribute of the users that the source can list.
+    /// Calls `visit` with each attribute name of the users that the source can list.
     fn visit_attributes(&self, _visit: &mut dyn FnMut(&str)) {}
 }
 
-/// The handlers in the order in which they are asked; cheap to clone.
+/// The authentication handlers, in the order in which they are tried. It is cheap to clone.
 #[derive(Clone)]
 pub struct AuthenticatorChain {
     handlers: ReloadableList<dyn Authenticator>,
     attribute_sources: AttributeResolvers,
     attempts: IntCounterVec,
-    /// What tells people from others, since their last sign-in: it saves a search.
+    /// Caches the account ids of recent logins, which saves a search.
     account_ids: Cache<UserName, AccountId>,
     conflicts: ConflictLog,
 }
@@ -200,17 +206,18 @@ impl std::fmt::Debug for AuthenticatorChain {
 }
 
 impl AuthenticatorChain {
-    /// The name of a handler, as it has it itself.
+    /// Returns the static name of the handler with this name, if there is one.
     pub fn find_handler_name(&self, name: &str) -> Option<&'static str> {
         let names = self.handlers.iter().map(|handler| handler.name());
         let mut names = names.chain([castor_config::upstream::UPSTREAM_HANDLER]);
         names.find(|candidate| *candidate == name)
     }
 
-    /// Counts sign-ins in `metrics`.
+    /// Creates a chain and registers its metrics.
     ///
     /// # Errors
-    /// The metric is registered already.
+    ///
+    /// Fails if a metric is already registered.
     pub fn new(
         handlers: impl Into<ReloadableList<dyn Authenticator>>,
         sources: impl Into<ReloadableList<AttributeResolver>>,
@@ -237,17 +244,17 @@ impl AuthenticatorChain {
         })
     }
 
-    /// All handlers, in the order in which they are asked.
+    /// Returns the handlers, in order.
     pub fn handlers(&self) -> &ReloadableList<dyn Authenticator> {
         &self.handlers
     }
 
-    /// Whether a name that nobody has may be unknown only because a source is incomplete.
+    /// Returns whether an unknown user may be missing only because a source is incomplete.
     pub fn is_bulk_removed(&self, username: &str) -> bool {
         self.handlers.iter().any(|h| h.is_bulk_removed(username))
     }
 
-    /// Asks handler after handler until one knows the user.
+    /// Tries each handler in turn until one has the user.
     #[boxed]
     pub async fn authenticate(&self, credential: &PasswordCredential) -> AuthnOutcome {
         let started = clock::timer_now();
@@ -263,13 +270,14 @@ impl AuthenticatorChain {
         decision
     }
 
-    /// Whether users of a handler can change their password here.
+    /// Returns whether the named handler can change passwords.
     pub fn supports_password_change(&self, handler: &str) -> bool {
         let mut handlers = self.handlers.iter();
         handlers.any(|h| h.name() == handler && h.supports_password_change())
     }
 
-    /// Changes a password at the first handler that has the name; the others see neither password.
+    /// Changes a password at the first handler that has the user. Later handlers see neither
+    /// password.
     #[boxed]
     pub async fn change_password(
         &self,
@@ -296,7 +304,7 @@ impl AuthenticatorChain {
         outcome
     }
 
-    /// Delays a refusal, because its time would show which handler has the name.
+    /// Delays a rejection, whose timing would otherwise reveal which handler has the user.
     async fn delay_rejection(&self, started: tokio::time::Instant) {
         if self.handlers.len() > 1 {
             let steps = started.elapsed().as_millis() / REJECTION_DELAY_STEP.as_millis() + 1;
@@ -307,7 +315,7 @@ impl AuthenticatorChain {
 
     async fn run_handlers(&self, credential: &PasswordCredential) -> AuthnOutcome {
         let mut outage = None;
-        // A reload may replace the list meanwhile.
+        // Take a snapshot, because a reload may replace the list.
         let handlers = self.handlers.load();
         for (index, handler) in handlers.iter().enumerate() {
             let verdict = handler.authenticate(credential).await;
@@ -364,7 +372,8 @@ impl AuthenticatorChain {
                 HandlerOutcome::Busy => "too many logins are waiting".to_owned(),
                 HandlerOutcome::Unavailable(cause) => cause,
             };
-            // The name may exist here, and the next handler may have another person with the same name.
+            // The user may exist here, and the next handler may have a different user with the same
+            // name.
             if !handler.is_optional() {
                 return AuthnOutcome::Unavailable(cause);
             }
@@ -406,7 +415,7 @@ impl AuthenticatorChain {
 mod tests {
     use super::*;
 
-    /// A handler that gives one fixed answer for `admin`.
+    /// Always returns the same result, and has only the user `admin`.
     struct StubHandler(&'static str, HandlerOutcome);
 
     impl Authenticator for StubHandler {

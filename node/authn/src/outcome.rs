@@ -1,10 +1,11 @@
-//! The answers of a handler and of the chain.
+//! The outcomes of authentication and of password changes.
 
 use super::attributes::IncompleteSource;
 use super::{ExpiryWarning, PasswordVersion, PasswordViolation};
 use castor_user::{Account, AccountId};
 
-/// Why a handler refuses a credential. For the audit record only: the user gets one text for most reasons.
+/// Why a handler rejects a credential. This is for the audit log: the user sees the same message
+/// for most reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthnRejection {
     /// The user exists, but the password is wrong.
@@ -19,11 +20,11 @@ pub enum AuthnRejection {
     MustChange,
     /// The account has expired.
     AccountExpired,
-    /// Too many wrong passwords at the directory.
+    /// The directory locked the account after too many wrong passwords.
     Locked,
-    /// The user may not sign in at this time of day.
+    /// The user may not log in at this time of day.
     OutsideHours,
-    /// The user may not sign in from this machine.
+    /// The user may not log in from this machine.
     InvalidWorkstation,
     /// Several entries match the name.
     Ambiguous,
@@ -31,12 +32,12 @@ pub enum AuthnRejection {
     NoPassword,
     /// The stored hash is malformed, unsupported, too weak or too costly.
     UnreadableHash,
-    /// The directory does not let the user in, for another reason.
+    /// The directory denies the login for another reason.
     NotAllowed,
 }
 
 impl AuthnRejection {
-    /// The word for metrics and audit record.
+    /// Returns the label for metrics and the audit log.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::WrongPassword => "wrong_password",
@@ -56,37 +57,41 @@ impl AuthnRejection {
     }
 }
 
-/// The answer of one handler.
+/// The outcome of one handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HandlerOutcome {
-    /// The credential is right.
+    /// The credential is valid.
     Accepted(Account, AccountDetails),
-    /// The credential is refused; after [`AuthnRejection::UnknownUser`] the next handler is asked.
+    /// The credential is rejected. After [`AuthnRejection::UnknownUser`], the next handler is
+    /// tried.
     Rejected(AuthnRejection),
-    /// The password is right but the user cannot sign in, and may learn why.
+    /// The password is correct, but the account cannot log in. The reason may be shown to the user.
     Restricted(AuthnRejection),
-    /// Too many sign-ins are waiting.
+    /// Too many logins are queued.
     Busy,
-    /// The source of the handler cannot decide, and why, for operators.
+    /// The handler's source is unavailable. The message is for operators.
     Unavailable(String),
 }
 
-/// What else a handler says about a user who may sign in.
+/// Additional information about an accepted account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccountDetails {
-    /// What tells the user from others with this name.
+    /// Distinguishes the account from others with the same name.
     pub account_id: AccountId,
-    /// The name as the source has stored it, unless the source itself excludes names with the same normalized form.
+    /// The name exactly as stored. `None` if the source itself rules out names with the same
+    /// normalized form.
     pub stored_name: Option<String>,
-    /// Changes with the password; `None` if the source does not show that.
+    /// `None` if the source does not reveal password changes.
     pub password_version: Option<PasswordVersion>,
     /// When this node read the hash, if each node has its own copy. Copies can differ in their salts.
     pub password_loaded_at: Option<tokio::time::Instant>,
-    /// A notice about the password.
+    /// Set if the password expires soon.
     pub expiry_warning: Option<ExpiryWarning>,
-    /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
+    /// Whether the password must be changed. Only a check without a password sets this, because a
+    /// password login is rejected instead.
     pub must_change: bool,
-    /// Why a login with the password would be refused. Only an admission reports it, and it decides nothing.
+    /// Why a password login would be rejected. Only a check without a password sets this, for
+    /// information.
     pub password_problem: Option<AuthnRejection>,
 }
 
@@ -101,48 +106,49 @@ impl HandlerOutcome {
     }
 }
 
-/// The answer of the chain.
+/// The outcome of the whole handler chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthnOutcome {
-    /// The credential is right.
+    /// The credential is valid.
     Accepted {
         /// The user.
         principal: Account,
         /// The name of the handler that accepted it.
         handler: &'static str,
-        /// A notice about the user's password.
+        /// Set if the password expires soon.
         expiry_warning: Option<ExpiryWarning>,
-        /// The sources of attributes that did not answer in full.
+        /// The attribute sources whose results are missing or incomplete.
         incomplete_sources: Vec<IncompleteSource>,
         /// The stable id of the account.
         account_id: AccountId,
-        /// Changes with the password; `None` if the source does not show that.
+        /// `None` if the source does not reveal password changes.
         password_version: Option<PasswordVersion>,
     },
     /// No handler accepts the credential.
     Rejected(AuthnRejection),
-    /// The password is right but the user cannot sign in, and may learn why.
+    /// The password is correct, but the account cannot log in. The reason may be shown to the user.
     Restricted {
         /// The reason.
         rejection: AuthnRejection,
-        /// Whether the user can help themselves with [`crate::AuthenticatorChain::change_password`].
+        /// Whether the user can resolve this with [`crate::AuthenticatorChain::change_password`].
         can_change: bool,
     },
-    /// No decision is possible now, and why, for operators; the same credential may be accepted later.
+    /// A temporary failure, with a message for operators. The same credential may be accepted
+    /// later.
     Unavailable(String),
 }
 
-/// The result of a change of password.
+/// The outcome of a password change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PasswordChangeOutcome {
-    /// The new password is in force.
+    /// The password was changed.
     Changed,
-    /// The old one is wrong, or the account cannot be used.
+    /// The old password is wrong, or the account cannot be used.
     Rejected,
-    /// The rules of the source do not allow the new password.
+    /// The new password violates the source's policy.
     PolicyViolation(PasswordViolation),
-    /// Passwords cannot be changed here.
+    /// The source does not allow password changes.
     Unsupported,
-    /// The source does not answer.
+    /// The source is unavailable.
     Unavailable,
 }

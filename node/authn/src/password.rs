@@ -1,12 +1,13 @@
-//! Argon2id hashes, checked on dedicated threads.
+//! Argon2id password hashes, verified on dedicated threads.
 //!
-//! At the default cost one check takes tens of milliseconds of processor time and 19 MiB of memory. On the request
-//! threads, a flood of sign-ins would hold up validations. So a fixed number of threads with a lower priority does the
-//! work, behind a bounded queue; if the queue is full, the caller gets an error at once.
+//! At the default cost, one check takes tens of milliseconds of CPU time and 19 MiB of memory. On
+//! the request threads, a flood of logins would delay ticket validations. A fixed number of
+//! low-priority threads therefore does the work, behind a bounded queue. If the queue is full, the
+//! caller gets an error at once.
 //!
-//! A check is skipped if its caller has gone away. A sign-in, however, goes on after its client has disconnected, so an
-//! attacker can fill the queue without waiting for answers. It is free again when the threads have done these checks,
-//! 64 by default.
+//! A check is skipped if its caller was canceled. However, a login continues after its client
+//! disconnects, so an attacker can fill the queue without waiting for responses. The queue recovers
+//! once those checks, 64 by default, are done.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -33,17 +34,17 @@ pub const DEFAULT_COST: Argon2Cost = Argon2Cost {
     lanes: 1,
 };
 
-/// Most memory for one hash, in KiB: a users file must not be able to exhaust the node.
+/// The memory limit of one hash, so that a users file cannot exhaust the node.
 pub const MAX_MEMORY_KIB: u32 = 256 * 1024;
-/// Most passes.
+/// The maximum number of passes.
 pub const MAX_PASSES: u32 = 16;
-/// Most lanes.
+/// The maximum number of lanes.
 pub const MAX_LANES: u32 = 8;
-/// Nice value of the threads, so that threads that serve requests come first.
+/// Gives the request threads priority over the workers.
 const WORKER_NICE: i32 = 10;
-/// Most threads; `authn.password.threads` has the same range.
+/// Matches the range of `authn.password.threads`.
 const MAX_THREADS: usize = 64;
-/// Most checks that can ever wait; `authn.password.queue` has the same range.
+/// Matches the range of `authn.password.queue`.
 const MAX_QUEUE_LEN: usize = 10_000;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
@@ -55,7 +56,7 @@ pub struct Argon2Cost {
     pub memory_kib: u32,
     /// Passes over the memory.
     pub passes: u32,
-    /// Lanes.
+    /// The degree of parallelism.
     pub lanes: u32,
 }
 
@@ -84,10 +85,11 @@ pub enum HashError {
 
 /// A hash that the threads of a [`HashPool`] can check.
 pub trait PasswordVerifier: Send + Sync + 'static {
-    /// Whether a password matches. `memory` is for Argon2, and may contain old data.
+    /// Returns whether a password matches. `memory` is a reusable buffer for Argon2, and may
+    /// contain old data.
     fn verify_with_memory(&self, password: &[u8], memory: &mut Vec<Block>) -> bool;
 
-    /// The memory of one check, in KiB.
+    /// Returns the memory that one check needs.
     fn memory_kib(&self) -> u64;
 }
 
@@ -142,7 +144,7 @@ impl StoredHash {
         })
     }
 
-    /// A hash that no password matches, at a given cost; passwords of unknown users are compared with it.
+    /// Creates a hash that no password matches, to be verified for unknown users.
     pub fn dummy(cost: Argon2Cost, rng: &Rng) -> Self {
         Self {
             cost,
@@ -151,12 +153,12 @@ impl StoredHash {
         }
     }
 
-    /// Its cost.
+    /// Returns the cost parameters.
     pub fn cost(&self) -> Argon2Cost {
         self.cost
     }
 
-    /// Whether a password matches this hash. Slow; see [`HashPool`].
+    /// Returns whether a password matches. This is slow, so requests should use [`HashPool`].
     pub fn verify(&self, password: &[u8]) -> bool {
         self.verify_with_memory(password, &mut Vec::new())
     }
@@ -187,7 +189,7 @@ fn compute(
         .hash_password_into_with_memory(password, salt, out, memory)
 }
 
-/// A key that only this passphrase gives.
+/// Derives a key from a passphrase.
 pub fn derive_key(passphrase: &str, salt: &[u8]) -> Option<Zeroizing<[u8; HASH_BYTES]>> {
     let mut key = Zeroizing::new([0; HASH_BYTES]);
     let cost = Argon2Cost {
@@ -230,19 +232,18 @@ struct HashJob {
     reply: oneshot::Sender<bool>,
 }
 
-/// The queue is full, or the threads are gone.
+/// The queue is full, or the workers have exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("too many logins are waiting for a password check")]
 pub struct HashPoolBusyError;
 
 /// The threads that check passwords.
 pub struct HashPool {
-    /// The queue to the threads; `None` if the calling thread does the work.
+    /// `None` if checks run on the calling thread.
     queue: Option<SyncSender<HashJob>>,
-    /// Checks that wait for a thread, and how many may.
+    /// The number of queued checks.
     waiting: Arc<AtomicUsize>,
     max_waiting: AtomicUsize,
-    /// Processor time of all hashes, in seconds.
     cpu_time: Counter,
 }
 
@@ -262,10 +263,11 @@ impl HashPool {
         Self::start_with_memory_limit(threads, queue, u64::MAX)
     }
 
-    /// The same, with a limit on the memory of all concurrent checks, in bytes.
+    /// Like `start`, but limits the total memory of concurrent checks to `memory` bytes.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    ///
+    /// Fails if a thread cannot be started.
     pub fn start_with_memory_limit(
         threads: usize,
         queue: usize,
@@ -291,7 +293,8 @@ impl HashPool {
         })
     }
 
-    /// Checks on the calling thread and blocks it. For simulations, whose clock would not wait for another thread.
+    /// Creates a pool that blocks the calling thread. This is for simulations, whose clock would
+    /// not wait for another thread.
     pub fn inline() -> Self {
         Self {
             queue: None,
@@ -301,19 +304,20 @@ impl HashPool {
         }
     }
 
-    /// Lets this many checks wait for a thread from now on.
+    /// Changes how many checks may be queued.
     pub fn set_queue_limit(&self, limit: usize) {
         self.max_waiting.store(limit, Ordering::Relaxed);
     }
 
-    /// Processor time of all hashes, in seconds: `castor_authn_hash_cpu_seconds_total`.
+    /// Returns the counter `castor_authn_hash_cpu_seconds_total`.
     pub fn cpu_time(&self) -> &Counter {
         &self.cpu_time
     }
 
-    /// Whether a password matches a hash.
+    /// Returns whether a password matches a hash.
     ///
     /// # Errors
+    ///
     /// [`HashPoolBusyError`] at once if the queue is full.
     pub async fn verify(
         &self,
@@ -354,7 +358,7 @@ fn new_cpu_counter() -> Counter {
     .expect("a valid name")
 }
 
-/// Adds the processor time of `work` on this thread, without the time for which the thread waits.
+/// Runs `work`, and adds the CPU time that it used on this thread to the counter.
 fn measure_cpu<T>(cpu_time: &Counter, work: impl FnOnce() -> T) -> T {
     let start = clock::thread_cpu();
     let result = work();
@@ -368,13 +372,13 @@ fn run_worker(
     cpu_time: &Counter,
     budget: &HashMemoryLimiter,
 ) {
-    // On Linux each thread has its own nice value. If it cannot be lowered, only fairness suffers.
+    // On Linux the nice value is per thread. A failure to set it affects only fairness.
     if let Err(error) = rustix::process::setpriority_process(None, WORKER_NICE) {
         // Log reference: logins/priority | The system does not allow a lower priority | None. Validations may be slower during a login peak
         tracing::warn!(%error, "password threads run at normal priority");
     }
-    // The system has to clear fresh memory for each check, which takes time. So the thread keeps its memory while more
-    // checks wait, and returns it when there are none.
+    // The kernel must zero fresh memory, which takes time. Keep the buffer while checks are queued,
+    // and free it when idle.
     let mut memory = Vec::new();
     loop {
         let next = match jobs.try_lock() {
@@ -405,7 +409,7 @@ fn run_worker(
             if memory.len() > DEFAULT_COST.memory_kib as usize {
                 memory = Vec::new();
             }
-            // The caller may have gone away and need no answer.
+            // The caller may have been canceled.
             let _ = job.reply.send(is_valid);
         }
     }

@@ -1,15 +1,15 @@
-//! Detects that a password has changed between two look-ups of an account.
+//! Detects that a password has changed between two lookups of an account.
 
 use serde::{Deserialize, Serialize};
 
-/// A digest of what a source changes with the password: the stored hash, or the time of the change.
+/// A digest of a value that changes with the password: the stored hash, or the time of the change.
 ///
 /// *Security*: it may derive from a weak hash, so it must not reach a client or a log.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordVersion(u32);
 
 impl PasswordVersion {
-    /// The version that these values stand for.
+    /// Computes the version from such values.
     pub fn from_values(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 password version v1");
         for value in values {

@@ -7,7 +7,7 @@ use prometheus::{GaugeVec, Opts};
 
 const LABELS: [&str; 2] = ["directory", "pool"];
 
-/// The pools of one directory.
+/// Collects the metrics of one directory's connection pools.
 pub(super) struct LdapPoolMetrics {
     name: &'static str,
     directory: Directory,

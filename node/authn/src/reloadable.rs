@@ -1,13 +1,15 @@
-//! Lists that a reload replaces while people sign in: handlers, and sources of attributes.
+//! Lists that a configuration reload replaces while logins are in progress, such as handlers and
+//! attribute sources.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 
-/// A list that can be replaced as a whole; cheap to clone, and all clones have the new one.
+/// A list that is replaced atomically. Clones are cheap and share the list.
 ///
-/// Whoever has loaded a list goes on with it, so that a sign-in ends with the connections it began with.
+/// A loaded snapshot does not change, so a login finishes with the connections that it started
+/// with.
 pub struct ReloadableList<T: ?Sized>(watch::Sender<Arc<[Arc<T>]>>);
 
 impl<T: ?Sized> Clone for ReloadableList<T> {
@@ -35,12 +37,12 @@ impl<T: ?Sized> From<&Self> for ReloadableList<T> {
 }
 
 impl<T: ?Sized> ReloadableList<T> {
-    /// The present list.
+    /// Returns a snapshot of the list.
     pub fn load(&self) -> Arc<[Arc<T>]> {
         self.0.borrow().clone()
     }
 
-    /// Each entry of the present list.
+    /// Iterates over a snapshot of the list.
     pub fn iter(&self) -> ReloadableIter<T> {
         ReloadableIter {
             list: self.load(),
@@ -48,22 +50,22 @@ impl<T: ?Sized> ReloadableList<T> {
         }
     }
 
-    /// The length of the present list.
+    /// Returns the current length.
     pub fn len(&self) -> usize {
         self.0.borrow().len()
     }
 
-    /// Whether the present list is empty.
+    /// Returns whether the list is currently empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Puts another list in force.
+    /// Replaces the list for all clones.
     pub fn replace(&self, list: Vec<Arc<T>>) {
         self.0.send_replace(list.into());
     }
 
-    /// Says when the list is replaced.
+    /// Returns a receiver that is notified of each replacement.
     pub fn subscribe(&self) -> watch::Receiver<Arc<[Arc<T>]>> {
         self.0.subscribe()
     }
@@ -78,7 +80,7 @@ impl<T: ?Sized> IntoIterator for &ReloadableList<T> {
     }
 }
 
-/// The entries of a list, which stays the same meanwhile.
+/// An iterator over a snapshot of a list.
 #[derive(Debug)]
 pub struct ReloadableIter<T: ?Sized> {
     list: Arc<[Arc<T>]>,
@@ -95,7 +97,8 @@ impl<T: ?Sized> Iterator for ReloadableIter<T> {
     }
 }
 
-/// A name of a handler or source, kept until the process ends: sessions and metrics have it longer than the handler lives.
+/// Interns the name of a handler or source for the life of the process, because sessions and
+/// metrics outlive the handler.
 pub(super) fn intern(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,8 @@
 //! Accepts names and passwords in any Unicode normalization form.
 //!
-//! Some keyboards send `é` as one character, others as a letter followed by an accent. A hash does not show in which form the
-//! password was hashed, so each form is tried, starting with the typed one. The number of hashes depends only on the typed text.
+//! Some keyboards send `é` as one character, others as a letter followed by an accent. A hash does
+//! not show which form was hashed, so each form is tried, starting with the entered one. The number
+//! of forms depends only on the entered text.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,18 +15,18 @@ use super::password::{HashPool, HashPoolBusyError, PasswordVerifier};
 use castor_user::UserKey;
 use castor_user::name::is_equivalent;
 
-/// Most bytes that one byte can become in either form.
+/// The largest factor by which NFC or NFD can lengthen a string.
 const MAX_EXPANSION: usize = 3;
 
-/// Finds names that were typed in another spelling.
+/// Finds a user name that was entered in another case or Unicode form.
 #[derive(Debug, Default)]
 pub struct NameIndex {
-    /// The names as written, by their folded form.
+    /// The stored names that differ from their folded form, by that form.
     by_folded: HashMap<String, Vec<String>>,
 }
 
 impl NameIndex {
-    /// Collects these names.
+    /// Builds the index.
     pub fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
         let mut by_folded: HashMap<String, Vec<String>> = HashMap::new();
         for name in names {
@@ -37,8 +38,8 @@ impl NameIndex {
         Self { by_folded }
     }
 
-    /// The name that was probably meant by one that is spelt differently; `None` if several are possible. `is_written`
-    /// tells whether a name exists as typed.
+    /// Returns the stored name that matches `entered`, or `None` unless there is exactly one.
+    /// `exists` tests for an exact stored name.
     pub fn resolve(
         &self,
         entered: &str,
@@ -56,10 +57,11 @@ impl NameIndex {
     }
 }
 
-/// Whether a password matches a hash, in whichever form it was hashed. With `to_the_end` all forms are tried, so that
-/// the time does not show whether one matched.
+/// Returns whether a password matches a hash in any normalization form. With `try_all`, it does not
+/// stop at a match, so that the timing does not reveal one.
 ///
 /// # Errors
+///
 /// [`HashPoolBusyError`] at once if the queue is full.
 pub async fn verify_password(
     pool: &HashPool,
@@ -77,7 +79,7 @@ pub async fn verify_password(
     Ok(is_valid)
 }
 
-/// All forms in which the password may have been hashed, without duplicates.
+/// Returns the distinct forms in which the password may have been hashed.
 fn password_forms(entered: &Zeroizing<String>) -> Vec<Zeroizing<String>> {
     let mut forms = vec![entered.clone()];
     if entered.is_ascii() {
@@ -94,12 +96,12 @@ fn password_forms(entered: &Zeroizing<String>) -> Vec<Zeroizing<String>> {
     forms
 }
 
-/// The form in which a password is sent to a directory.
+/// Converts a password to NFC, the form that is sent to a directory.
 pub fn to_nfc_secret(entered: &Zeroizing<String>) -> Zeroizing<String> {
     collect_secret(entered, entered.nfc())
 }
 
-/// Reserves the memory in advance: a text that moves while it grows would leave copies that are not wiped.
+/// Preallocates, because a reallocation would leave a copy that is not wiped.
 fn collect_secret(entered: &str, chars: impl Iterator<Item = char>) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(entered.len() * MAX_EXPANSION));
     text.extend(chars);

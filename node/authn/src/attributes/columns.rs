@@ -10,7 +10,8 @@ pub(crate) enum ColumnSelection {
     All,
     /// Names are compared without case, because a database may have changed it.
     Named(Vec<String>),
-    /// The same for accounts. The id keeps the padding of `char(n)`, because stored documents and `sub` values contain it.
+    /// Like `Named`, plus the column with the account id. The id keeps the padding of `char(n)`,
+    /// because stored documents and `sub` values contain it.
     WithId {
         names: Vec<String>,
         id: String,
@@ -44,7 +45,7 @@ impl ColumnSelection {
     }
 }
 
-/// The values of a named column in a checked row.
+/// Returns the values of a column in a checked row.
 pub(crate) fn column_values<'a>(row: &'a Attributes, column: &str) -> &'a [String] {
     let entry = row
         .iter()

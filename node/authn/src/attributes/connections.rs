@@ -1,4 +1,4 @@
-//! Connections to a database: opens them, decides which can be used again, and measures them.
+//! Opens, recycles and monitors pooled database connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -24,12 +24,12 @@ use castor_config as config;
 use castor_url::Url;
 use castor_util::clock;
 
-/// Firewalls drop idle connections without telling either side.
+/// Firewalls silently drop idle connections.
 const MAX_IDLE: Duration = Duration::from_secs(60);
-/// Older connections are not used again, because they may lead to a server that is no longer the primary.
+/// An older connection may lead to a server that is no longer the primary.
 const MAX_AGE: Duration = Duration::from_secs(60 * 60);
 
-/// The address of a database and the account for it.
+/// The address and credentials of a database.
 #[derive(Clone)]
 pub(super) enum DatabaseAddress {
     Postgres(Box<PgConnectOptions>),
@@ -44,7 +44,7 @@ impl std::fmt::Debug for DatabaseAddress {
 }
 
 impl DatabaseAddress {
-    /// Parses the address and reads the files that belong to it.
+    /// Parses the URL, and reads the password file and the CA file.
     pub(super) fn from_settings(
         settings: &config::DatabaseSettings<'_>,
     ) -> Result<Self, DatabaseConfigError> {
@@ -54,7 +54,7 @@ impl DatabaseAddress {
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
             return Err(DatabaseConfigError::UnsupportedScheme);
         }
-        // Not the authority alone: a password may contain a slash.
+        // Search beyond the authority, because a password may contain a slash.
         let user_info = rest.split_once('@').map(|(user_info, _)| user_info);
         if user_info.is_some_and(|user_info| user_info.contains(':')) || rest.contains("password=")
         {
@@ -118,7 +118,8 @@ impl DatabaseAddress {
         allowed.ok_or(DatabaseConfigError::RemoteWithoutTls)
     }
 
-    /// Connects to the first address that answers. The certificate must have the name nevertheless.
+    /// Connects to the first IP address that responds. The certificate is still verified against
+    /// the host name.
     async fn connect(&self, timeout: Duration) -> Result<DatabaseConnection, sqlx::Error> {
         let (host, port, is_socket) = match self {
             Self::Postgres(options) => {
@@ -140,7 +141,7 @@ impl DatabaseAddress {
         let connect = |address: SocketAddr| async move {
             match self.connect_to(Some(address.ip()), timeout).await {
                 Err(sqlx::Error::Io(error)) => Err(error),
-                // A database that refuses for another reason has answered.
+                // Any other error is a response from the database, so do not try further addresses.
                 result => Ok(result),
             }
         };
@@ -194,14 +195,12 @@ fn read_ca_file(path: &Path) -> Result<Vec<u8>, DatabaseConfigError> {
     text.map_err(|error| DatabaseConfigError::CaFile(path.to_owned(), error))
 }
 
-/// One connection.
 #[derive(Debug)]
 pub(super) enum DatabaseConnection {
     Postgres(Box<postgres::PostgresSession>),
     MySql(Box<MySqlConnection>),
 }
 
-/// Counters of failures.
 #[derive(Debug, Default)]
 pub(super) struct PoolCounters {
     timeouts: AtomicU64,
@@ -214,14 +213,14 @@ impl PoolCounters {
     }
 }
 
-/// Opens connections.
+/// Creates and checks connections for the pool.
 #[derive(Debug)]
 pub(super) struct SqlConnectionManager {
     address: DatabaseAddress,
     uses_tls: bool,
     timeout: Duration,
     counters: Arc<PoolCounters>,
-    /// Connections from before this moment are not used any more, because one of them was silent.
+    /// When a ping last timed out. Connections that were opened before then are not reused.
     last_timeout: Mutex<Option<Instant>>,
 }
 
@@ -240,7 +239,7 @@ impl SqlConnectionManager {
         Arc::clone(&self.counters)
     }
 
-    /// Host and port, for messages.
+    /// Returns the host and port, for messages.
     pub(super) fn server(&self) -> String {
         self.address.server()
     }

@@ -1,4 +1,4 @@
-//! Attributes from a PostgreSQL or MariaDB database, with one query for each look-up.
+//! Queries a PostgreSQL or MariaDB database, with one query per lookup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +17,18 @@ use super::{Attributes, merge, mysql};
 use castor_config::{AttributeMergeStrategy, DatabaseSettings};
 use castor_user::Account;
 
-/// Most rows for one user.
+/// The limit per lookup.
 pub(crate) const MAX_ROWS: usize = 1_000;
 
-/// What a source has about a user.
+/// The attributes that a source has for a user.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AttributeLookup {
     pub(super) attributes: Attributes,
-    /// Whether the source may have more.
+    /// Whether values may be missing.
     pub(super) is_truncated: bool,
 }
 
-/// A database and its query.
+/// A connection pool and the query to run on it.
 #[derive(Debug)]
 pub(crate) struct SqlSource {
     pool: managed::Pool<SqlConnectionManager>,
@@ -41,7 +41,7 @@ pub(crate) struct SqlSource {
 }
 
 impl SqlSource {
-    /// Reads the settings without connecting.
+    /// Creates the pool without connecting.
     pub(crate) fn open(
         settings: &DatabaseSettings<'_>,
         columns: ColumnSelection,
@@ -87,12 +87,11 @@ impl SqlSource {
         }
     }
 
-    /// Whether the query is known to return every row that has the parameter in `column`.
+    /// Returns whether the query is known to return every row that has the parameter in `column`.
     pub(crate) fn searches_by(&self, column: &str) -> bool {
         self.query.searches_by(column)
     }
 
-    /// The metrics of its connections.
     pub(crate) fn pool_metrics(&self, name: &str) -> Box<dyn Collector> {
         Box::new(DatabasePoolMetrics::new(
             name,
@@ -101,22 +100,22 @@ impl SqlSource {
         ))
     }
 
-    /// An attribute that the query needs and the user does not have.
+    /// Returns an attribute that the query needs and the user lacks.
     pub(crate) fn missing_parameter(&self, user: &Account) -> Option<&str> {
         self.query.missing_parameter(user)
     }
 
-    /// The parameters of a query whose only placeholder is `{user}`.
+    /// Returns the parameters of a query whose only placeholder is `{user}`.
     pub(crate) fn params_for_name(&self, name: &str) -> Vec<String> {
         self.query.params_for_name(name)
     }
 
-    /// The parameters for a user; `None` if one of them is missing.
+    /// Returns `None` if the user lacks a parameter.
     pub(crate) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
         self.query.params_for_user(user)
     }
 
-    /// The attributes of the user with these parameters.
+    /// Runs the query and merges its rows into attributes.
     pub(super) async fn fetch_attributes(
         self: &Arc<Self>,
         params: &[String],
@@ -135,13 +134,14 @@ impl SqlSource {
         }
     }
 
-    /// The rows for these parameters, at most [`MAX_ROWS`].
+    /// Runs the query and returns at most [`MAX_ROWS`] rows.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         params: &[String],
     ) -> Result<Vec<Attributes>, DatabaseFetchError> {
         let (database, params) = (Arc::clone(self), params.to_vec());
-        // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
+        // Spawn a task that outlives a canceled request, because a connection with a partly read
+        // response cannot be reused.
         let task = tokio::spawn(async move { database.fetch_rows(&params).await });
         task.await?
     }
@@ -168,7 +168,8 @@ impl SqlSource {
         };
         let rows = timeout(self.timeout, self.run_query(&mut connection, params)).await;
         if matches!(rows, Err(_) | Ok(Err(SqlQueryError::Failed(_)))) {
-            // The answer may still arrive, or a transaction be open, so the connection cannot be used again.
+            // Discard the connection, because the response may still arrive or a transaction may be
+            // open.
             drop(managed::Object::take(connection));
         }
         let rows = rows
@@ -198,7 +199,7 @@ impl SqlSource {
         }
     }
 
-    /// The attributes of all rows, each value once.
+    /// Merges the rows, removing duplicate values.
     fn merge_rows(&self, rows: Vec<Attributes>) -> Attributes {
         let mut merged = Attributes::new();
         for row in rows {

@@ -1,4 +1,4 @@
-//! Why a database cannot be opened or asked. Each message names the setting or the remedy.
+//! Database errors. Each message names the setting or a remedy.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub enum DatabaseConfigError {
     /// `url` is not a URL.
     #[error("url: is not a valid URL: use a database URL, {URL_EXAMPLE}")]
     MalformedUrl,
-    /// `url` is of another kind of database.
+    /// `url` is for an unsupported database.
     #[error("url: has an unsupported scheme: use a postgresql:// or mysql:// URL, {URL_EXAMPLE}")]
     UnsupportedScheme,
     /// `url` contains a password.
@@ -24,7 +24,7 @@ pub enum DatabaseConfigError {
     /// `url` has no user name.
     #[error("url: has no user name: put one before the host, {URL_EXAMPLE}")]
     NoUser,
-    /// The driver refuses `url`.
+    /// The driver rejects `url`.
     #[error("url: {0}")]
     InvalidUrl(#[from] sqlx::Error),
     /// `password_file` is unreadable or empty.
@@ -33,16 +33,16 @@ pub enum DatabaseConfigError {
     /// `ca_file` has no readable certificates.
     #[error("ca_file: {}: {}", .0.display(), .1)]
     CaFile(PathBuf, pem::PemFileError),
-    /// TLS is off for another host.
+    /// TLS is disabled for a remote host.
     #[error("tls: can be false only for a database on this host")]
     RemoteWithoutTls,
     /// `query` is malformed.
     #[error("query: {0}")]
     Query(String),
-    /// The query for a password names an attribute.
+    /// The login query has a placeholder other than `{user}`.
     #[error("query: {{{0}}} is unknown before the login; use only {{user}}")]
     UnknownPlaceholder(String),
-    /// A time is malformed or out of range.
+    /// A duration is malformed or out of range.
     #[error("{0}")]
     InvalidDuration(String),
     /// The connection pool cannot be built.
@@ -50,7 +50,7 @@ pub enum DatabaseConfigError {
     Pool(#[from] deadpool::managed::BuildError),
 }
 
-/// Why there is no connection, with the message of the database or its driver.
+/// A failed connection attempt, with the message of the database or the driver.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseConnectError {
     #[error(
@@ -61,7 +61,7 @@ pub(crate) enum DatabaseConnectError {
     Failed(String),
 }
 
-/// Why a query has no result.
+/// Why a lookup failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DatabaseFetchError {
     #[error("{server}: {cause}")]
@@ -92,7 +92,7 @@ pub(crate) enum DatabaseFetchError {
 }
 
 impl DatabaseFetchError {
-    /// Whether the query is likely to fail for other users, too.
+    /// Returns whether the query is likely to fail for other users too.
     pub(super) fn is_outage(&self) -> bool {
         match self {
             Self::AmbiguousColumn(_) | Self::Unrepresentable => false,
@@ -111,13 +111,14 @@ pub(super) enum SqlQueryError {
     Failed(#[from] sqlx::Error),
 }
 
-/// Whether the SQLSTATE blames a value: a cardinality violation, a data exception or a violated constraint.
+/// Returns whether the SQLSTATE indicates a bad value: a cardinality violation, a data exception or
+/// a constraint violation.
 pub(super) fn is_data_error(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     code.is_some_and(|code| matches!(code.get(..2), Some("21" | "22" | "23")))
 }
 
-/// The message of a database or its client, without the lines that name their source code.
+/// Returns the message of the database or the driver, without source code locations.
 pub(super) fn database_message(error: &sqlx::Error) -> String {
     match error {
         sqlx::Error::Database(error) => error.message().to_owned(),

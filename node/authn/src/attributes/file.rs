@@ -1,6 +1,7 @@
-//! Users' attributes from a JSON or TOML file.
+//! Reads user attributes from a JSON or TOML file.
 //!
-//! `null` is no value. A wrong value is left out and reported, and the attributes of its user are marked as incomplete.
+//! `null` is ignored. An invalid value is skipped and reported, and its user's attributes are
+//! marked as incomplete.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -19,10 +20,9 @@ use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_config::source::read_up_to;
 use castor_user::name::to_nfc;
 
-/// Most mistakes that are reported.
 const MAX_REPORTED_ERRORS: usize = 100;
 
-/// The content of the file.
+/// A loaded attribute file.
 #[derive(Debug)]
 pub struct AttributeFile {
     path: PathBuf,
@@ -32,15 +32,16 @@ pub struct AttributeFile {
 #[derive(Debug, Default)]
 struct AttributeFileContent {
     by_name: HashMap<String, AttributeLookup>,
-    /// Each with its line, and without the user name.
+    /// Each message has the line number, but not the user name.
     errors: Vec<String>,
 }
 
 impl AttributeFile {
-    /// Reads the file.
+    /// Loads the file.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    ///
+    /// Fails if the file is unreadable or malformed.
     pub fn open(path: PathBuf) -> Result<Self, String> {
         Ok(Self {
             content: ArcSwap::from_pointee(load(&path)?),
@@ -48,21 +49,22 @@ impl AttributeFile {
         })
     }
 
-    /// Its path.
+    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads the file again. If that fails, the previous content stays in force.
+    /// Loads the file again. On failure, the previous content is kept.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    ///
+    /// Fails if the file is unreadable or malformed.
     pub fn reload(&self) -> Result<(), String> {
         self.content.store(load(&self.path)?.into());
         Ok(())
     }
 
-    /// The values that were left out, one line each.
+    /// Lists the skipped values, one per line.
     pub fn problems(&self) -> Option<String> {
         let content = self.content.load();
         let lines = content
@@ -73,7 +75,7 @@ impl AttributeFile {
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
-    /// The attributes of a user.
+    /// Returns the attributes of a user.
     pub(super) fn get(&self, id: &str) -> AttributeLookup {
         let content = self.content.load();
         content
@@ -142,7 +144,7 @@ fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, String> {
 }
 
 impl AttributeFileContent {
-    /// Adds a user, and returns the mistakes in the entry.
+    /// Adds a user, and returns the errors in the entry.
     fn insert_user(&mut self, name: &str, value: Option<Value>) -> Vec<String> {
         let entry = match self.by_name.entry(to_nfc(name).into_owned()) {
             Entry::Vacant(slot) => slot.insert(AttributeLookup::default()),
@@ -180,7 +182,7 @@ impl AttributeFileContent {
                     .to_owned(),
             ),
         }
-        // *Security*: a rule must not take a value that was left out for one that the user does not have.
+        // *Security*: an access rule must not mistake a skipped value for an absent one.
         entry.is_truncated = !errors.is_empty();
         errors
     }
@@ -203,7 +205,7 @@ fn to_strings(value: Value) -> Option<Vec<String>> {
     strings.collect()
 }
 
-/// Reads the members of a JSON object. A map would hide a name that is there twice.
+/// Collects the members of a JSON object in a list. A map would hide duplicate names.
 struct MembersVisitor;
 
 impl<'de> Visitor<'de> for MembersVisitor {

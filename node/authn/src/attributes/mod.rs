@@ -1,8 +1,9 @@
-//! Attributes from sources other than the user's own handler: databases, files and further directories.
+//! Adds attributes from sources other than the user's handler: databases, files and further
+//! directories.
 //!
-//! The sources are asked in the configured order, once the password has proved right. Each source has a rule for
-//! attributes that the user already has, and caches its answers for a while. If it does not answer, the sign-in fails,
-//! or goes on without it if it is optional.
+//! The sources are queried in the configured order, after the password has been verified. Each has
+//! a merge rule for attributes that the user already has, and caches its results. If a source is
+//! unavailable, the login fails, unless the source is optional.
 
 pub(super) mod columns;
 mod connections;
@@ -35,25 +36,25 @@ use database::{AttributeLookup, SqlSource};
 pub use errors::DatabaseConfigError;
 pub use file::AttributeFile;
 
-/// Most bytes of answers in the cache of a source.
+/// The limit per source.
 const MAX_CACHE_BYTES: u64 = 64 << 20;
-/// Pause after an optional source did not answer; without it, each sign-in would wait for the source.
+/// How long an optional source is skipped after an outage, so that not every login waits for it.
 const OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 
-/// A source that did not answer in full, so that values of its attributes may be missing.
+/// A source whose result is missing or incomplete, so that attribute values may be missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IncompleteSource {
-    /// Its name.
+    /// The name of the source.
     pub name: &'static str,
-    /// The attributes that it gives; empty if the settings do not list them.
+    /// The attributes that it provides. Empty if the settings do not list them.
     pub attributes: Vec<String>,
     /// Whether it would also change an attribute that the user has already.
     pub changes_values: bool,
-    /// Whether it answered, but has more rows than are read, or a value that cannot be read.
+    /// Whether it responded, but with too many rows or an unreadable value.
     pub is_truncated: bool,
 }
 
-/// What a source has added to a user.
+/// Summarizes the attributes that a source added.
 #[derive(Debug, Clone, Copy)]
 pub struct AddedAttributes {
     /// The number of attributes.
@@ -62,17 +63,17 @@ pub struct AddedAttributes {
     pub is_truncated: bool,
 }
 
-/// One source of attributes.
+/// Queries one attribute source.
 pub struct AttributeResolver {
     name: &'static str,
     backend: AttributeBackend,
-    /// Pairs of the name in the source and the name for applications; empty for all attributes.
+    /// Pairs of a name in the source and the name for services. Empty to take all attributes.
     mappings: Vec<(String, String)>,
-    /// The names of its attributes for applications; empty if they are not listed.
+    /// The names under which services get its attributes. Empty if they are not listed.
     output_names: Vec<String>,
     merge: AttributeMergeStrategy,
     is_optional: bool,
-    /// The handlers whose users it is asked about; empty for all.
+    /// The handlers to whose users the source applies. Empty for all.
     handlers: Vec<String>,
     failed_at: Mutex<Option<Instant>>,
     cache: Cache<Vec<String>, Arc<AttributeLookup>>,
@@ -94,7 +95,8 @@ impl AttributeResolver {
     /// Reads the files that the settings name, without connecting.
     ///
     /// # Errors
-    /// What is wrong, with key and remedy.
+    ///
+    /// The message names the invalid setting and a remedy.
     pub fn open(settings: &config::AttributeSource) -> Result<Self, String> {
         let with_context =
             |message: String| format!("authn.attributes ({}): {message}", settings.name);
@@ -172,12 +174,12 @@ impl AttributeResolver {
         })
     }
 
-    /// Its name.
+    /// Returns the name of the source.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The file that a reload reads again, if the source is one.
+    /// Returns the attribute file for reloading, if the source is a file.
     pub fn file(&self) -> Option<&Arc<AttributeFile>> {
         match &self.backend {
             AttributeBackend::File(file) => Some(file),
@@ -185,7 +187,7 @@ impl AttributeResolver {
         }
     }
 
-    /// The values in the files of these sources that were left out, one line each.
+    /// Lists the skipped values in the files of these sources, one per line.
     pub fn problems(sources: &[Arc<Self>]) -> Option<String> {
         let lines: Vec<String> = sources
             .iter()
@@ -194,7 +196,7 @@ impl AttributeResolver {
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
-    /// The metrics of its connections.
+    /// Returns the connection metrics.
     pub fn metrics(&self) -> Vec<Box<dyn Collector>> {
         match &self.backend {
             AttributeBackend::Database(database) => vec![database.pool_metrics(self.name)],
@@ -203,10 +205,11 @@ impl AttributeResolver {
         }
     }
 
-    /// The attributes of a user, under their names for applications.
+    /// Returns a user's attributes under their mapped names.
     ///
     /// # Errors
-    /// The source gave no answer, or a wrong one; the text is for the log.
+    ///
+    /// Fails if the source is unavailable or its response is invalid. The message is for the log.
     async fn look_up(&self, user: &Account) -> Result<Arc<AttributeLookup>, String> {
         let key = match &self.backend {
             AttributeBackend::Database(database) => match database.params_for_user(user) {
@@ -248,7 +251,7 @@ impl AttributeResolver {
         };
         match self.cache.policy().max_capacity() {
             Some(0) => fetch.await,
-            // Simultaneous sign-ins of one user share one query.
+            // Concurrent logins of one user share one query.
             _ => {
                 let cached = self.cache.try_get_with(key.clone(), fetch).await;
                 cached.map_err(|error: Arc<String>| error.to_string())
@@ -256,10 +259,11 @@ impl AttributeResolver {
         }
     }
 
-    /// Adds the attributes of this source to a user.
+    /// Merges the attributes from this source into a user's.
     ///
     /// # Errors
-    /// As [`Self::look_up`].
+    ///
+    /// Fails if the lookup does.
     #[boxed]
     pub async fn add_to(&self, user: &mut Account) -> Result<AddedAttributes, String> {
         let failed_at = *self.failed_at();
@@ -298,7 +302,7 @@ impl AttributeResolver {
         }
     }
 
-    /// The attribute that the look-up needs and the user does not have.
+    /// Returns an attribute that the query needs and the user lacks.
     pub fn missing_parameter(&self, user: &Account) -> Option<&str> {
         match &self.backend {
             AttributeBackend::Database(database) => database.missing_parameter(user),
@@ -306,17 +310,17 @@ impl AttributeResolver {
         }
     }
 
-    /// Whether users can sign in while it does not answer.
+    /// Returns whether logins succeed while this source is unavailable.
     pub fn is_optional(&self) -> bool {
         self.is_optional
     }
 
-    /// Whether it is asked about the users of a handler.
+    /// Returns whether this source is queried for the users of a handler.
     pub fn applies_to(&self, handler: &str) -> bool {
         self.handlers.is_empty() || self.handlers.iter().any(|name| name == handler)
     }
 
-    /// The configured attributes, under their names for applications.
+    /// Selects and renames the configured attributes.
     fn apply_mappings(&self, attributes: Attributes) -> Attributes {
         if self.mappings.is_empty() {
             return attributes;
@@ -338,7 +342,7 @@ impl AttributeResolver {
     }
 }
 
-/// All sources in the configured order.
+/// All attribute sources, in the configured order.
 #[derive(Clone, Debug)]
 pub struct AttributeResolvers {
     sources: ReloadableList<AttributeResolver>,
@@ -346,10 +350,11 @@ pub struct AttributeResolvers {
 }
 
 impl AttributeResolvers {
-    /// Counts the answers of the sources in `metrics`.
+    /// Creates the list and registers its metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    ///
+    /// Fails if a metric is already registered.
     pub fn new(
         sources: ReloadableList<AttributeResolver>,
         metrics: &prometheus::Registry,
@@ -366,8 +371,8 @@ impl AttributeResolvers {
         Ok(Self { sources, lookups })
     }
 
-    /// Adds the attributes of all sources to a user. Returns those that did not answer in full; `None` if a
-    /// required one failed.
+    /// Adds the attributes from all sources to a user. Returns the incomplete sources, or `None` if
+    /// a required one failed.
     #[boxed]
     pub async fn add_all(
         &self,
@@ -393,7 +398,8 @@ impl AttributeResolvers {
                 Ok(added) if added.is_truncated => {
                     incomplete.push(source.describe_incomplete(true))
                 }
-                // Its query needs an attribute that an earlier source may have.
+                // The query needs an attribute that an earlier, incomplete source might have
+                // provided.
                 Ok(_) if !incomplete.is_empty() && source.missing_parameter(user).is_some() => {
                     incomplete.push(source.describe_incomplete(false))
                 }

@@ -17,23 +17,25 @@ use super::database::MAX_ROWS;
 use super::errors::SqlQueryError;
 use crate::ldap::format_value;
 
-/// The driver's handshake adds `IGNORE_SPACE`, and the padding of `CHAR` is no part of a value.
+/// Removes `IGNORE_SPACE`, which the driver's handshake adds, and disables the padding of `CHAR`
+/// values.
 const SQL_MODE: &str = "REPLACE(IF(FIND_IN_SET('IGNORE_SPACE', @@GLOBAL.sql_mode), @@sql_mode, \
                         REPLACE(@@sql_mode, 'IGNORE_SPACE', '')), 'PAD_CHAR_TO_FULL_LENGTH', '')";
-/// The errors for a text that does not fit a character set.
+/// The error numbers for a string that a character set cannot represent.
 const CHARSET_ERRORS: [u16; 4] = [1267, 1270, 1271, 3988];
-/// MySQL's errors for a text that is not a UUID or a date. Their messages quote the text.
+/// MySQL's error numbers for an invalid UUID or date. Their messages quote the value.
 const VALUE_ERRORS: [u16; 2] = [1411, 1525];
 
-/// Connects. The database itself ends a query after `limit`.
+/// Connects, and sets a server-side query timeout.
 pub(super) async fn connect(
     options: MySqlConnectOptions,
     timeout: Duration,
 ) -> Result<MySqlConnection, sqlx::Error> {
     let is_plain = matches!(options.get_ssl_mode(), MySqlSslMode::Disabled);
     let mut connection = match options.connect().await {
-        // MySQL 8 takes a password that it has not cached only encrypted, and its generated certificate names no host.
-        // The server is on this host, where even a connection without TLS is allowed.
+        // MySQL 8 requires encryption for a password that it has not cached, and its generated
+        // certificate names no host. Skipping verification is acceptable, because the server is
+        // local and even plaintext is allowed.
         Err(sqlx::Error::Configuration(_)) if is_plain => {
             match options.ssl_mode(MySqlSslMode::Required).connect().await {
                 Err(sqlx::Error::Tls(cause)) => {
@@ -45,7 +47,8 @@ pub(super) async fn connect(
                 result => result?,
             }
         }
-        // On a Unix socket, MySQL 8 takes the driver's request for its public key as a wrong password.
+        // On a Unix socket, MySQL 8 mistakes the driver's request for its public key for a wrong
+        // password.
         Err(denied @ sqlx::Error::Database(_)) if is_plain && options.get_socket().is_some() => {
             let options = options.ssl_mode(MySqlSslMode::Required);
             options.connect().await.map_err(|_| denied)?
@@ -75,7 +78,7 @@ pub(super) async fn fetch(
     let values: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
     match run(connection, sql, &values, columns).await {
         Err(error) if is_parameter_error(&error, &values) => {
-            // A mistake in the query also fails without the parameters.
+            // If the query itself is at fault, it also fails with null parameters.
             run(connection, sql, &vec![None; values.len()], columns).await?;
             Err(SqlQueryError::Unrepresentable)
         }
@@ -164,7 +167,8 @@ fn read_column(row: &MySqlRow, index: usize) -> Result<Option<String>, sqlx::Err
     }))
 }
 
-/// The fields of a date or time. The binary protocol sends their length first, and omits zeros at the end.
+/// Returns the fields of a date or time. The binary protocol sends their length first, and omits
+/// trailing zeros.
 fn pad_fields<const N: usize>(bytes: &[u8]) -> [u8; N] {
     std::array::from_fn(|index| bytes.get(index + 1).copied().unwrap_or_default())
 }

@@ -39,7 +39,7 @@ pub(super) struct PostgresSession {
 }
 
 impl PostgresSession {
-    /// Connects. The database itself ends a query after `limit`.
+    /// Connects, and sets a server-side query timeout.
     pub(super) async fn connect(
         options: &PgConnectOptions,
         timeout: Duration,

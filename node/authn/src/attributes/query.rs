@@ -1,6 +1,6 @@
-//! The query for a database: SQL with placeholders for what is known about a user.
+//! SQL queries with placeholders for a user's name and attributes.
 //!
-//! Each placeholder becomes a parameter, so a user name is never read as SQL.
+//! Each placeholder becomes a bound parameter, so a user name is never interpreted as SQL.
 
 use castor_user::Account;
 
@@ -12,19 +12,21 @@ pub(super) struct QueryTemplate {
     parameters: Vec<String>,
 }
 
-/// Whose SQL a query is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SqlDialect {
     Postgres,
-    /// Also MariaDB's.
+    /// Includes MariaDB.
     MySql,
 }
 
 impl QueryTemplate {
-    /// Replaces each `{user}` and `{ATTRIBUTE}` by a parameter. Comments and quoted texts stay as they are.
+    /// Replaces each `{user}` and `{ATTRIBUTE}` with a parameter. Comments and quoted strings are
+    /// left unchanged.
     ///
     /// # Errors
-    /// The query has no placeholder, so it would be the same for every user, or a placeholder is wrong.
+    ///
+    /// Fails if a placeholder is quoted, or if there is none, which would give every user the same
+    /// result.
     pub(super) fn parse(text: &str, dialect: SqlDialect) -> Result<Self, String> {
         let mut sql = String::with_capacity(text.len());
         let mut parameters: Vec<String> = Vec::new();
@@ -33,7 +35,7 @@ impl QueryTemplate {
             let quoted = dialect.quoted_len(&sql, rest);
             let length = match quoted.or_else(|| dialect.comment_len(rest)) {
                 Some(length) => length,
-                // The query becomes a part of another one, in which it must not end.
+                // Drop a trailing semicolon, because the query is used as a subquery.
                 None if first == ';' && dialect.is_at_end(rest) => break,
                 None => match parse_placeholder(rest) {
                     Some(name) => {
@@ -64,8 +66,8 @@ impl QueryTemplate {
         Ok(Self { sql, parameters })
     }
 
-    /// Whether the text shows that the query returns every row that has the parameter in `column`: a condition names both,
-    /// and nothing else filters or limits the rows. `column` may be an alias.
+    /// Returns whether the query evidently returns every row that has the parameter in `column`: a
+    /// condition names both, and nothing else filters or limits the rows. `column` may be an alias.
     pub(super) fn searches_by(&self, column: &str) -> bool {
         let (sql, column) = (self.sql.to_lowercase(), column.to_lowercase());
         let words: Vec<&str> = sql
@@ -91,7 +93,7 @@ impl QueryTemplate {
         })
     }
 
-    /// An attribute that the query needs and the user does not have.
+    /// Returns an attribute that the query needs and the user lacks.
     pub(super) fn missing_parameter(&self, user: &Account) -> Option<&str> {
         let mut parameters = self.parameters.iter().map(String::as_str);
         parameters.find(|name| {
@@ -100,12 +102,12 @@ impl QueryTemplate {
         })
     }
 
-    /// The parameters of a query whose only placeholder is `{user}`.
+    /// Returns the parameters of a query whose only placeholder is `{user}`.
     pub(super) fn params_for_name(&self, name: &str) -> Vec<String> {
         vec![name.to_owned(); self.parameters.len()]
     }
 
-    /// The parameters for a user; `None` if one of them is missing.
+    /// Returns `None` if the user lacks a parameter.
     pub(super) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
         let value = |name: &String| {
             if name == "user" {
@@ -113,14 +115,14 @@ impl QueryTemplate {
             }
             let mut attributes = user.attributes.iter();
             let (_, values) = attributes.find(|(key, _)| key == name)?;
-            // Some databases read an empty text as the number 0.
+            // Some databases convert an empty string to the number 0.
             values.first().filter(|value| !value.is_empty()).cloned()
         };
         self.parameters.iter().map(value).collect()
     }
 }
 
-/// The name in a placeholder at the beginning of a text.
+/// Returns the name of the placeholder at the start of `text`.
 fn parse_placeholder(text: &str) -> Option<&str> {
     let (name, _) = text.strip_prefix('{')?.split_once('}')?;
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -128,21 +130,20 @@ fn parse_placeholder(text: &str) -> Option<&str> {
 }
 
 impl SqlDialect {
-    /// The parameter with a number.
     fn parameter_marker(self, number: usize) -> String {
         match self {
             Self::Postgres => format!("${number}"),
-            // Compares characters exactly, whatever the encoding of the column: the usual comparison ignores case and
-            // accents, and could find another user.
+            // Compare exactly, whatever the column's encoding. The default collation ignores case
+            // and accents, and could match another user.
             Self::MySql => "(? COLLATE utf8mb4_bin)".to_owned(),
         }
     }
 
-    /// The length of a comment at the beginning of a text.
+    /// Returns the length of the comment at the start of `text`.
     fn comment_len(self, text: &str) -> Option<usize> {
         let is_line_comment = match self {
             Self::Postgres => text.starts_with("--"),
-            // Without a space, `--` is twice a minus.
+            // Without a following space, `--` is two minus signs.
             Self::MySql => {
                 let after = text.strip_prefix("--");
                 text.starts_with('#')
@@ -154,7 +155,7 @@ impl SqlDialect {
         if is_line_comment {
             return Some(text.find('\n').unwrap_or(text.len()));
         }
-        // What stands in `/*! … */` is executed by MySQL.
+        // MySQL executes the content of `/*! … */`.
         let is_executable =
             self == Self::MySql && (text.starts_with("/*!") || text.starts_with("/*M!"));
         if !text.starts_with("/*") || is_executable {
@@ -178,7 +179,8 @@ impl SqlDialect {
         Some(text.len())
     }
 
-    /// The length of a quoted text or name at the beginning of a text that follows `before`.
+    /// Returns the length of the quoted string or identifier at the start of `text`. `before` is
+    /// the preceding SQL.
     fn quoted_len(self, before: &str, text: &str) -> Option<usize> {
         let quote = text.chars().next()?;
         let is_word = |c: char| c.is_alphanumeric() || c == '_';
@@ -213,7 +215,7 @@ impl SqlDialect {
         Some(text.len())
     }
 
-    /// Whether only spaces and comments follow.
+    /// Returns whether only semicolons, white space and comments remain.
     fn is_at_end(self, text: &str) -> bool {
         let rest = text.trim_start_matches(|c: char| c == ';' || c.is_whitespace());
         match self.comment_len(rest) {

@@ -1,4 +1,4 @@
-//! Users from a TOML file.
+//! Authenticates users from a TOML file.
 //!
 //! ```toml
 //! [[user]]
@@ -9,14 +9,16 @@
 //! disabled = false
 //! ```
 //!
-//! The `id` is the person's for life, so their second factors stay theirs under another name. Without one the name has to do:
-//! whoever edits the file knows whom a name means.
+//! The `id` is permanent, so a user keeps their second factors after a rename. Without one, the
+//! name identifies the user.
 //!
-//! A wrong entry affects only its own user, who cannot sign in; all other entries are in force. If the whole file
-//! cannot be read, the last good one stays in force; if it ends within an entry, the previous entries from there on do.
-//! A name that is not in the file takes as long to refuse as one that
-//! is. [`FileAuthenticator::deprovisioned_users`] names the users who can no longer sign in, so that their sessions can be ended; while many
-//! are missing at once, the file counts as damaged, and nobody has left.
+//! An invalid entry prevents only that user from logging in. If the whole file is unreadable, the
+//! previous content stays in use. If it is truncated within an entry, the previous entries from
+//! there on stay in use. Rejecting an unknown name takes as long as rejecting a wrong password.
+//!
+//! [`FileAuthenticator::deprovisioned_users`] lists the disabled and removed users, so that their
+//! sessions can be ended. If many users disappear at once, the file is considered damaged and their
+//! sessions continue.
 
 mod removals;
 
@@ -48,22 +50,21 @@ use removals::RemovalTracker;
 
 pub use removals::MissingUsers;
 
-/// How long a name must be missing from the file before the sessions of the user end: the file may be incomplete while
-/// it is copied.
+/// How long a user must be absent from the file before the user's sessions end. The file may be
+/// incomplete while it is being copied.
 pub const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// Largest users file, in bytes.
+/// The size limit of a users file.
 pub const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
-/// Longest `id` of a user, in bytes.
 const MAX_ID_BYTES: usize = 200;
 
-/// A users file with a mistake; the text names file and line.
+/// An error in a users file. The message names the file and the line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UsersFileError(pub String);
 
 #[derive(Clone, Debug)]
 struct FileUser {
-    /// Orders the users as the file does.
+    /// The user's order in the file.
     position: usize,
     principal: Account,
     identity: AccountId,
@@ -91,19 +92,20 @@ pub struct UsersFile {
     by_name: HashMap<String, FileUser>,
     name_index: NameIndex,
     costs: CostDistribution,
-    /// The users whose entries cannot be read, and whether the entry may disable them.
+    /// Maps the name in each invalid entry to whether that entry may disable the user.
     invalid: HashMap<String, bool>,
     errors: Vec<UserEntryError>,
     has_unidentified: bool,
-    /// There is no text: some programs empty a file before they write it again.
+    /// Whether the file is empty. Some programs truncate a file before rewriting it.
     is_blank: bool,
 }
 
 impl UsersFile {
-    /// Reads the text of a users file and accepts no mistake.
+    /// Parses a users file strictly.
     ///
     /// # Errors
-    /// The first mistake, with its line and without any password hash.
+    ///
+    /// Returns the first error with its line number. It never contains a password hash.
     pub fn parse(text: &str, rng: &Rng) -> Result<Self, UsersFileError> {
         let users = parse(text, None, rng).map_err(|error| UsersFileError(error.to_string()))?;
         match users.errors.first() {
@@ -112,13 +114,13 @@ impl UsersFile {
         }
     }
 
-    /// The user with a name, and the hash of their password.
+    /// Returns a user's account and password hash.
     pub fn get(&self, name: &str) -> Option<(&Account, &StoredHash)> {
         let user = self.by_name.get(name)?;
         Some((&user.principal, &*user.hash))
     }
 
-    /// The user whose name somebody typed, perhaps in another spelling.
+    /// Finds the user for an entered name, which may differ in case or Unicode form.
     fn resolve(&self, entered: &str, ignore_case: bool) -> Option<&FileUser> {
         let exact = self.by_name.get(entered);
         exact.or_else(|| {
@@ -128,9 +130,11 @@ impl UsersFile {
         })
     }
 
-    /// The users that a file has lost by ending within the entry at `line`: those who came after its last valid entry.
+    /// Returns the users that a new file has lost by being truncated at `line`: those that followed
+    /// its last valid entry.
     ///
-    /// *Security*: a user who is missing before that entry was removed on purpose, and is not among them.
+    /// *Security*: a user who is missing before that entry was removed on purpose, and is not
+    /// included.
     fn truncated_users(
         &self,
         parsed: &HashMap<String, FileUser>,
@@ -157,7 +161,7 @@ impl UsersFile {
         lost.collect()
     }
 
-    /// The users whose sessions go on.
+    /// Returns the users whose sessions remain valid.
     fn active_names(&self) -> impl Iterator<Item = String> {
         let invalid = self.invalid.keys().map(String::as_str);
         let names = self.names().chain(invalid);
@@ -166,19 +170,19 @@ impl UsersFile {
             .map(str::to_owned)
     }
 
-    /// Whether the file has an entry with this name.
+    /// Includes invalid entries.
     fn contains(&self, name: &str) -> bool {
         self.by_name.contains_key(name) || self.invalid.contains_key(name)
     }
 
-    /// Whether the sessions of a user who cannot sign in end now. A name that is missing has to be so for
-    /// [`REMOVAL_GRACE_PERIOD`], because the file may still be written, and it may belong to an entry that cannot be read.
+    /// Returns whether to end the sessions of a user who cannot log in. An absent name must stay
+    /// absent for [`REMOVAL_GRACE_PERIOD`], because the file may still be being written. It may
+    /// also belong to an unidentified entry.
     fn is_deprovisioned(&self, name: &str, since: Instant) -> bool {
         self.contains(name) || !self.has_unidentified && since.elapsed() >= REMOVAL_GRACE_PERIOD
     }
 
-    /// Whether the sessions of a user go on. An entry that cannot be read ends them only if its text mentions
-    /// disabling.
+    /// An invalid entry ends its user's sessions only if it appears to set `disabled`.
     fn keeps_sessions(&self, name: &str) -> bool {
         match self.by_name.get(name) {
             Some(user) => !user.disabled,
@@ -186,7 +190,7 @@ impl UsersFile {
         }
     }
 
-    /// All user names, in no particular order.
+    /// Returns all user names, in no particular order.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(String::as_str)
     }
@@ -201,17 +205,19 @@ pub struct FileAuthenticator {
     dummy_key: DummyHashKey,
     rng: Rng,
     ignore_case: AtomicBool,
-    /// Whether further handlers follow. An unknown name then needs no hash, because the chain evens out the time of all
-    /// refusals.
+    /// If handlers follow, an unknown name needs no dummy hash, because the chain equalizes the
+    /// timing of rejections.
     has_later_handlers: AtomicBool,
     removals: RemovalTracker,
 }
 
 impl FileAuthenticator {
-    /// Reads the users file for the first time. `key` assigns costs to names that are not in it.
+    /// Loads the users file. `key` assigns hash costs to unknown names.
     ///
     /// # Errors
-    /// The file is unreadable or too large, or has no valid entry; the text names the line.
+    ///
+    /// Fails if the file is unreadable or too large, or has no valid entry. The message names the
+    /// line.
     pub fn open(
         path: PathBuf,
         pool: Arc<HashPool>,
@@ -238,7 +244,7 @@ impl FileAuthenticator {
         self
     }
 
-    /// Takes settings that have changed.
+    /// Applies reloaded settings.
     pub fn apply_config(&self, config: &AuthnConfig) {
         let ignore_case = config.file.ignore_case;
         self.ignore_case.store(ignore_case, Ordering::Relaxed);
@@ -249,7 +255,7 @@ impl FileAuthenticator {
         self.ignore_case.load(Ordering::Relaxed)
     }
 
-    /// The threads that check passwords, which other handlers share.
+    /// Returns the hashing pool, which other handlers share.
     pub fn pool(&self) -> &Arc<HashPool> {
         &self.pool
     }
@@ -261,35 +267,37 @@ impl FileAuthenticator {
         self
     }
 
-    /// The same after a reload.
+    /// Updates whether further handlers follow this one, after a reload.
     pub fn set_later_handlers(&self, has_later_handlers: bool) {
         self.has_later_handlers
             .store(has_later_handlers, Ordering::Relaxed);
     }
 
-    /// The user with this name, without a password check; `None` if the user cannot sign in.
+    /// Returns an enabled user's account, without checking a password.
     pub fn account(&self, username: &str) -> Option<Account> {
         let users = self.users.load();
         let user = users.resolve(username, self.ignores_case())?;
         (!user.disabled).then(|| user.principal.clone())
     }
 
-    /// Whether the user with this name is there, and disabled.
+    /// Returns whether the user exists and is disabled.
     pub fn is_disabled(&self, username: &str) -> bool {
         let users = self.users.load();
         let user = users.resolve(username, self.ignores_case());
         user.is_some_and(|user| user.disabled)
     }
 
-    /// The path of the file, to watch it.
+    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Reads the file again; blocking. Returns the number of users in force.
+    /// Reloads the file, and returns the number of users. Blocking.
     ///
     /// # Errors
-    /// The mistakes in the file. All valid entries are in force; if there is none, the previous file stays in force.
+    ///
+    /// Returns the errors in the file. Its valid entries take effect nevertheless. If it has none,
+    /// the previous content stays in use.
     pub fn reload(&self) -> Result<usize, UsersFileError> {
         let users = load(&self.path, Some(&self.users.load_full()), &self.rng);
         let with_note =
@@ -303,7 +311,7 @@ impl FileAuthenticator {
         }
     }
 
-    /// The mistakes in the file in force, one line each, without personal data.
+    /// Lists the errors in the loaded file, one per line, without personal data.
     pub fn problems(&self) -> Option<String> {
         let users = self.users.load();
         let describe = |error: &UserEntryError| format!("{}: {error}", self.path.display());
@@ -311,52 +319,55 @@ impl FileAuthenticator {
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
-    /// Remembers in `place` who is in the file, so that a restart does not hide that many are missing. Blocking.
+    /// Persists the list of users at `path`, so that a bulk removal is also detected across a
+    /// restart. Blocking.
     pub fn persist_state_in(&self, path: PathBuf) {
         self.removals.persist_in(path, &self.users.load());
     }
 
-    /// Who is missing, if so many are that their sessions go on.
+    /// Returns the users of an unconfirmed bulk removal, whose sessions continue.
     pub fn missing_users(&self) -> MissingUsers {
         self.removals.missing_users()
     }
 
-    /// Ends the sessions of those who are missing: an operator says that they have left. Blocking.
+    /// Confirms a bulk removal on behalf of an operator, so that those users' sessions end.
+    /// Blocking.
     pub fn confirm_missing_users(&self) {
         self.removals.confirm_missing();
     }
 
-    /// Completes when a user has left.
+    /// Waits until a user has been disabled or removed.
     ///
     /// *Cancel safety*: no user is missed.
     pub async fn wait_for_deprovisioning(&self) {
         self.removals.wait_for_removal().await;
     }
 
-    /// Users who were disabled, or removed at least [`REMOVAL_GRACE_PERIOD`] ago, and may still have sessions.
+    /// Returns the users who were disabled, or removed at least [`REMOVAL_GRACE_PERIOD`] ago, and
+    /// may still have sessions.
     pub fn deprovisioned_users(&self) -> BTreeSet<String> {
         self.removals.deprovisioned(&self.users.load())
     }
 
-    /// Completes when the file has been read since the last call.
+    /// Waits until the file has been loaded since the last call.
     pub async fn wait_for_reload(&self) {
         self.removals.reloaded.notified().await;
     }
 
-    /// The stable id of the user with exactly this name.
+    /// Returns the stable id of the user with exactly this name.
     pub fn account_id(&self, name: &str) -> Option<String> {
         let users = self.users.load();
         users.by_name.get(name)?.identity.id().map(str::to_owned)
     }
 
-    /// Forgets users whose sessions are ended. Blocking.
+    /// Forgets deprovisioned users after their sessions have been ended. Blocking.
     pub fn forget_deprovisioned(&self, names: &BTreeSet<String>) {
         self.removals.forget(names);
     }
 }
 
 impl FileAuthenticator {
-    /// Seconds of processor time that its password hashes have taken.
+    /// Returns the counter of CPU seconds spent on password hashing.
     pub fn hash_time(&self) -> &prometheus::Counter {
         self.pool.cpu_time()
     }
@@ -415,7 +426,7 @@ impl Authenticator for FileAuthenticator {
                 }
                 None => HandlerOutcome::Rejected(AuthnRejection::UnknownUser),
                 Some(_) if !is_valid => HandlerOutcome::Rejected(AuthnRejection::WrongPassword),
-                // Whoever has the password may learn why it opens nothing.
+                // The correct password allows the reason to be disclosed.
                 Some(user) if user.disabled || !is_still_enabled(user) => {
                     HandlerOutcome::Restricted(AuthnRejection::Disabled)
                 }
@@ -445,7 +456,7 @@ impl Authenticator for FileAuthenticator {
     ) -> BoxFuture<'a, Option<AccountTrace>> {
         Box::pin(async move {
             let users = self.users.load();
-            // An entry that cannot be read, or is missing with many others, may be that of the person.
+            // The account may be in an unidentified entry, or part of a bulk removal.
             if users.has_unidentified || !self.missing_users().names.is_empty() {
                 return None;
             }
@@ -492,7 +503,7 @@ fn load(path: &Path, previous: Option<&UsersFile>, rng: &Rng) -> Result<UsersFil
     let bytes = bytes.map_err(|error| with_path(format!("cannot read the users file: {error}")))?;
     warn_if_world_accessible(path);
     let text = match text::decode(&bytes) {
-        // Replaces letters in another encoding, so that only their own entries are wrong.
+        // Decode lossily, so that only the entries with non-UTF-8 characters are invalid.
         Err(TextDecodeError::NotUtf8 { .. }) => String::from_utf8_lossy(&bytes).into_owned(),
         other => other.map_err(|error| with_path(error.to_string()))?,
     };
@@ -514,7 +525,7 @@ fn warn_if_world_accessible(path: &Path) {
     }
 }
 
-/// Reads all valid entries; an error if there are only mistakes.
+/// Parses all valid entries. Fails if the file contains only errors.
 fn parse(text: &str, previous: Option<&UsersFile>, rng: &Rng) -> Result<UsersFile, UserEntryError> {
     let entries = entries::parse_entries(text);
     let mut errors = entries.errors;
@@ -528,7 +539,8 @@ fn parse(text: &str, previous: Option<&UsersFile>, rng: &Rng) -> Result<UsersFil
     let mut by_name = collect_users(entries.valid, &mut invalid, &mut errors);
     if let (Some(line), Some(previous)) = (entries.truncated_at, previous) {
         let mut retained = previous.truncated_users(&by_name, &invalid, line);
-        // With nobody behind it, this is a mistake in the last entry, which must not revive an old password.
+        // If no users followed, this is an error in the last entry, which must not restore an old
+        // password.
         if retained
             .iter()
             .all(|user| invalid.contains_key(user.principal.name.as_str()))
@@ -564,7 +576,7 @@ fn parse(text: &str, previous: Option<&UsersFile>, rng: &Rng) -> Result<UsersFil
     })
 }
 
-/// The users of valid entries. The others are added to `spoilt` and `mistakes`.
+/// Builds the users from the parsed entries. Failures are added to `invalid` and `errors`.
 fn collect_users(
     entries: Vec<UserEntry>,
     invalid: &mut HashMap<String, bool>,
@@ -616,7 +628,7 @@ fn collect_users(
             }
         }
     }
-    // A user may have two entries, and the one that cannot be read may disable them.
+    // A user may have a second, invalid entry that disables them.
     for (name, disables) in &*invalid {
         if let Some(user) = by_name.get_mut(name) {
             user.disabled |= disables;

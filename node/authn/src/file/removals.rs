@@ -1,8 +1,10 @@
-//! Who has left the users file, so that their sessions end.
+//! Tracks the users who were disabled in the users file or removed from it, so that their sessions
+//! can be ended.
 //!
-//! A file that was cut off looks like one that many people have left. Promises: whoever is disabled has left; so has somebody whose
-//! name is missing for [`REMOVAL_GRACE_PERIOD`]; while many names that went at once are missing, none of them has, until most are back or an
-//! operator confirms it. Whoever is removed alone meanwhile has left. A restart of the node changes nothing about that.
+//! A disabled user is deprovisioned at once, and a removed one after [`REMOVAL_GRACE_PERIOD`]. A
+//! truncated file looks like the removal of many users, so users who disappear in bulk are only
+//! marked as missing. They keep their sessions until most of them are back or an operator confirms
+//! the removal. Individual removals still take effect meanwhile. The state survives a restart.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::Read as _;
@@ -20,25 +22,25 @@ use castor_util::files::{self, PRIVATE};
 use castor_util::mass_removal::is_plausible_removal;
 
 const STATE_FILE_HEADER: &str = "castor-people-v1";
-/// What the lines of these people begin with. No name has a tab.
+/// Line prefixes in the state file. A user name cannot contain a tab.
 const MISSING_PREFIX: &str = "missing\t";
 const REMOVED_PREFIX: &str = "left\t";
 
-/// People who are missing from the users file, and whose sessions go on because many were missing at once.
+/// Users who disappeared from the users file in bulk, and whose sessions therefore continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MissingUsers {
     /// Their names.
     pub names: BTreeSet<String>,
-    /// How many people the file had.
+    /// How many users the file had before.
     pub total: usize,
 }
 
-/// The people of the users file when it was last believed.
+/// Compares each version of the users file with the last trusted one.
 #[derive(Debug)]
 pub(super) struct RemovalTracker {
     state: Mutex<RemovalState>,
-    /// The folded names of those who are missing. *Security*: sign-ins look here and wait for nothing, because the time of a
-    /// refusal must not tell who is known.
+    /// The case-folded names of the missing users. *Security*: logins read this without a lock, so
+    /// that the timing of a rejection does not reveal which users exist.
     missing_keys: ArcSwap<HashSet<String>>,
     user_removed: Notify,
     pub(super) reloaded: Notify,
@@ -46,26 +48,28 @@ pub(super) struct RemovalTracker {
 
 #[derive(Debug, Default)]
 struct RemovalState {
-    /// The people whose sessions go on.
+    /// The users whose sessions remain valid.
     active: BTreeSet<String>,
-    /// Those of them who are missing, and since when.
+    /// The active users who are part of a bulk removal, and since when.
     missing: BTreeMap<String, Instant>,
-    /// Those who have left, and since when, until their sessions are ended.
+    /// Disabled and removed users whose sessions have not been ended yet, and since when.
     removed: BTreeMap<String, Instant>,
-    /// Those of them whom an operator has confirmed. An entry that cannot be read is not theirs.
+    /// The removed users that an operator has confirmed. An unidentified entry does not protect
+    /// them.
     confirmed: BTreeSet<String>,
-    /// Where all this is kept over a restart.
+    /// The state file.
     path: Option<PathBuf>,
 }
 
-/// Before the people who went lately.
+/// Returns a time whose grace period has already elapsed.
 fn before_grace_period() -> Instant {
     let now = clock::timer_now();
     now.checked_sub(REMOVAL_GRACE_PERIOD).unwrap_or(now)
 }
 
 impl RemovalTracker {
-    /// Whoever is disabled may have been disabled while this node was stopped.
+    /// Treats all disabled users as newly removed, because they may have been disabled while the
+    /// node was stopped.
     pub(super) fn new(users: &UsersFile) -> Self {
         let disabled = users.names().filter(|name| !users.keeps_sessions(name));
         let now = clock::timer_now();
@@ -96,7 +100,8 @@ impl RemovalTracker {
         }
     }
 
-    /// Compares with the people whom an earlier process has kept in `place`, and keeps them there from now on. Blocking.
+    /// Restores the state from a file, compares it with `users`, and saves it there from now on.
+    /// Blocking.
     pub(super) fn persist_in(&self, place: PathBuf, users: &UsersFile) {
         let mut state = self.lock();
         match load_state(&place) {
@@ -117,7 +122,7 @@ impl RemovalTracker {
         self.update(users);
     }
 
-    /// Takes note of a file that was read. Blocking.
+    /// Updates the state after the users file was loaded. Blocking.
     pub(super) fn update(&self, users: &UsersFile) {
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -145,7 +150,7 @@ impl RemovalTracker {
         let is_recent = |since: &Instant| since.elapsed() < REMOVAL_GRACE_PERIOD;
         let (mut new, old): (BTreeMap<_, _>, BTreeMap<_, _>) =
             absent.partition(|(_, since)| is_recent(since));
-        // Whoever has left a moment ago counts, too: a tool may remove one after the other.
+        // Include users who were removed moments ago, because a tool may remove them one by one.
         let is_just_removed =
             |name: &String, since: &mut Instant| !users.contains(name) && is_recent(since);
         let just_removed: Vec<_> = state.removed.extract_if(.., is_just_removed).collect();
@@ -153,7 +158,7 @@ impl RemovalTracker {
         new.extend(just_removed);
         state.active = users.active_names().collect();
         if !users.is_blank && is_plausible_removal(new.len() + old.len(), total) {
-            // Most are back. The others may still come.
+            // Most users are back. Give the others a new grace period.
             state
                 .removed
                 .extend(old.into_keys().map(|name| (name, now)));
@@ -173,7 +178,7 @@ impl RemovalTracker {
         self.reloaded.notify_one();
     }
 
-    /// Whether somebody is missing, by the name that they have typed.
+    /// Ignores the case of the name.
     pub(super) fn is_missing(&self, name: &str) -> bool {
         self.missing_keys
             .load()
@@ -188,7 +193,7 @@ impl RemovalTracker {
         }
     }
 
-    /// Ends the sessions of those who are missing: an operator says that they have left. Blocking.
+    /// Marks all missing users as removed, on an operator's confirmation. Blocking.
     pub(super) fn confirm_missing(&self) {
         let mut state = self.lock();
         let since = before_grace_period();
@@ -205,7 +210,7 @@ impl RemovalTracker {
         self.user_removed.notified().await;
     }
 
-    /// Those whose sessions end now.
+    /// Returns the users whose sessions must end now.
     pub(super) fn deprovisioned(&self, users: &UsersFile) -> BTreeSet<String> {
         let state = self.lock();
         let removed = state.removed.iter();
@@ -247,7 +252,7 @@ impl RemovalState {
     }
 }
 
-/// What an earlier process has kept; `None` if there is no file.
+/// Returns `None` if there is no state file.
 fn load_state(path: &Path) -> std::io::Result<Option<RemovalState>> {
     let file = match std::fs::File::open(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

@@ -1,4 +1,4 @@
-//! Tests who can sign in with a users file, and what a wrong or changed file does.
+//! Tests for logins with a users file, including invalid and changing files.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,8 @@ async fn hash_cpu_time_is_counted_for_all_attempts() {
         let credential = PasswordCredential::new(name, "bad").unwrap();
         chain.authenticate(&credential).await;
         let after = cpu_time();
-        // A cheap hash takes tens of microseconds of processor time, far less than the time for which a thread waits.
+        // A cheap hash takes tens of microseconds of CPU time, far less than a thread spends
+        // waiting.
         assert!(after > before && after - before < 1.0, "{name}: {after}");
         before = after;
     }
@@ -92,7 +93,7 @@ async fn rejections_carry_their_reason() {
         let verdict = authenticate(&users, name, password).await;
         assert_eq!(verdict, HandlerOutcome::Rejected(rejection), "{name}");
     }
-    // Only the right password tells that the account is disabled.
+    // Only the correct password reveals that the account is disabled.
     let verdict = authenticate(&users, "gone", "good").await;
     assert_eq!(
         verdict,
@@ -115,7 +116,7 @@ fn unknown_names_use_costs_from_file() {
     assert_eq!(costs, [CHEAP, expensive].into());
 }
 
-/// Names of the users who have left after the file was replaced by `text`.
+/// Replaces the file with `text`, waits for the grace period, and returns the deprovisioned users.
 async fn deprovisioned_after(users: &FileAuthenticator, text: &str) -> Vec<String> {
     std::fs::write(users.path(), text).unwrap();
     let _ = users.reload();
@@ -166,7 +167,7 @@ async fn deprovisioning_works_despite_other_errors() {
     );
     // The missing name may belong to the entry that could not be read.
     assert_eq!(deprovisioned_after(&users, &base).await, ["x"]);
-    // An entry that cannot be read ends no session, unless it may disable.
+    // An invalid entry ends no sessions, unless it appears to set `disabled`.
     assert!(
         deprovisioned_after(&users, &base.replace("name = \"b\"", "name = \"b"))
             .await
@@ -285,7 +286,7 @@ fn misplaced_disabled_applies_and_is_reported() {
     assert!(users.errors[0].to_string().contains("move it above"));
 }
 
-/// Twelve people, and those of them who have left after each change.
+/// A users file with twelve users, and a state file.
 struct Fixture {
     _dir: tempfile::TempDir,
     users: FileAuthenticator,
@@ -310,7 +311,7 @@ impl Fixture {
         }
     }
 
-    /// The same file at the next start of the node.
+    /// Reopens both files, as a restarting node does.
     fn restart(&mut self) {
         let pool = Arc::new(HashPool::start(1, 1).unwrap());
         let path = self.users.path().to_owned();
@@ -343,7 +344,7 @@ async fn bulk_removal_deprovisions_only_disabled_users() {
     let disabled = format!("{half}disabled = true\n");
     assert_eq!(fixture.deprovisioned_after(&disabled).await, ["u5"]);
     assert_eq!(fixture.missing_count(), 7);
-    // Most are back.
+    // Most users are back.
     assert_eq!(
         fixture
             .deprovisioned_after(&Fixture::users_toml(2..=12))
@@ -375,7 +376,7 @@ async fn confirmation_applies_to_truncated_file() {
     let mut fixture = Fixture::new();
     let truncated = format!("{}[[user]]\nname = \"u", Fixture::users_toml(1..=5));
     assert!(fixture.deprovisioned_after(&truncated).await.is_empty());
-    // A node that starts has no previous entries.
+    // A restarted node has no previous entries to fall back on.
     fixture.restart();
     assert_eq!(fixture.missing_count(), 7);
     fixture.users.confirm_missing_users();
@@ -427,7 +428,7 @@ async fn truncated_file_ends_no_sessions() {
             .await,
         ["u12", "v"]
     );
-    // Removed one after the other within a moment, as by a tool.
+    // A tool removes users one by one in quick succession.
     for last in (1..=10).rev() {
         std::fs::write(fixture.users.path(), Fixture::users_toml(1..=last)).unwrap();
         fixture.users.reload().unwrap();

@@ -1,7 +1,7 @@
-//! The handler for users of a directory, over [`castor_ldap`].
+//! Authenticates users against an LDAP directory, using [`castor_ldap`].
 //!
-//! A sign-in takes one search and one bind, and one more search if groups are configured. A failure between this node
-//! and the directory says nothing about the user, so the throttle does not count it.
+//! A login takes one search and one bind, plus a second search if groups are configured. A
+//! connection failure is not the user's fault, so it does not count toward rate limits.
 
 mod settings;
 
@@ -43,8 +43,8 @@ const BINARY_ATTRIBUTES: [&str; 5] = [
     "userCertificate",
 ];
 
-/// How long the node asks nothing by itself after the directory has refused the password of `bind_dn`: each further attempt could
-/// keep the account locked.
+/// How long background queries pause after the directory rejects the password of `bind_dn`. Further
+/// attempts could keep that account locked.
 const BIND_FAILURE_BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 fn is_binary(attribute: &str) -> bool {
@@ -59,11 +59,12 @@ pub struct LdapAuthenticator {
     name: &'static str,
     directory: Directory,
     name_attribute: String,
-    /// Attributes by which users are found; empty if they are found in another way.
+    /// The attributes that the search filter compares with the entered name. Empty if users are
+    /// found otherwise.
     login_attributes: Vec<String>,
-    /// Pairs of the name in the directory and the name for applications.
+    /// Pairs of a name in the directory and the name for services.
     mappings: Vec<(String, String)>,
-    /// Attributes with an id that people keep for life.
+    /// The attributes that may hold a permanent account id.
     id_attributes: Vec<String>,
     groups_attribute: String,
     is_optional: bool,
@@ -71,7 +72,6 @@ pub struct LdapAuthenticator {
     allows_password_change: bool,
     absent_after: Duration,
     warn_before: Duration,
-    /// Whether it has judged a password.
     has_checked_password: AtomicBool,
 }
 
@@ -79,7 +79,8 @@ impl LdapAuthenticator {
     /// Reads the files that the settings name, without connecting.
     ///
     /// # Errors
-    /// What is wrong, with key and remedy.
+    ///
+    /// The message names the invalid setting and a remedy.
     pub fn open(settings: &config::DirectoryConfig) -> Result<Self, String> {
         let invalid = |key: &str, message: String| {
             format!("authn.ldap ({}): {key}: {message}", settings.name)
@@ -113,7 +114,7 @@ impl LdapAuthenticator {
         requested.push(settings.user_name.clone());
         requested.extend(expiry::required_attributes().into_iter().map(str::to_owned));
         let id_attributes = id_attributes(settings);
-        // Such attributes come only if they are asked for by name.
+        // Operational attributes are returned only when requested by name.
         requested.extend(id_attributes.iter().cloned());
         let directory = Directory::new(DirectorySettings {
             servers: settings
@@ -157,15 +158,16 @@ impl LdapAuthenticator {
         })
     }
 
-    /// The directory itself.
+    /// Returns the LDAP client.
     pub fn directory(&self) -> &Directory {
         &self.directory
     }
 
-    /// Asks for some person, to find a slip in the settings before they count.
+    /// Searches for any user, to detect bad settings before they take effect.
     ///
     /// # Errors
-    /// The directory does not answer, or shows nobody.
+    ///
+    /// Fails if the directory is unavailable or returns no user.
     #[boxed]
     pub async fn probe(&self) -> Result<(), String> {
         let (name, attribute) = (self.name, &self.name_attribute);
@@ -185,13 +187,13 @@ impl LdapAuthenticator {
         }
     }
 
-    /// Whether people have signed in with this directory, or could have with another password. Some directories let nobody look
-    /// for people in general, and are good for that.
+    /// Returns whether the directory has accepted or rejected a user's password. Some directories
+    /// forbid general searches but work for logins.
     pub fn has_checked_password(&self) -> bool {
         self.has_checked_password.load(Ordering::Relaxed)
     }
 
-    /// Whether the node may ask by itself, and not only for somebody who signs in.
+    /// Returns whether background queries are allowed. Logins are not affected.
     pub fn may_poll(&self) -> bool {
         let since_rejection = self.directory.time_since_search_account_rejected();
         since_rejection.is_none_or(|since| since >= BIND_FAILURE_BACKOFF)
@@ -201,18 +203,18 @@ impl LdapAuthenticator {
         format!("authn.ldap: the directory {}: {error}", self.name)
     }
 
-    /// Time within which a user whom the directory disables or removes loses their sessions.
+    /// Returns the time within which the sessions of a disabled or removed user end.
     pub fn absent_after(&self) -> Duration {
         self.absent_after
     }
 
-    /// The attribute that has the user name.
+    /// Returns the attribute that holds the user name.
     pub fn name_attribute(&self) -> &str {
         &self.name_attribute
     }
 
-    /// The user name of an entry. If it has several, the one in its DN counts, otherwise the one that was typed,
-    /// because any other could also belong to another user.
+    /// Returns the user name of an entry. Among several values, it prefers the one in the DN and
+    /// then the entered one. Any other could also belong to another user.
     pub fn stored_name(&self, entry: &Entry, entered: &str) -> Option<String> {
         let values = entry.values(&self.name_attribute).iter();
         let values: Vec<&str> = values
@@ -244,7 +246,8 @@ impl LdapAuthenticator {
         UserName::from_source(&to_nfc(&self.stored_name(entry, entered)?)).ok()
     }
 
-    /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
+    /// Converts an entry that was found by the `entered` name. Returns `None` if it has no user
+    /// name.
     pub fn to_account(&self, user: &LdapUser, entered: &str) -> Option<Account> {
         let name = self.read_name(&user.entry, entered)?;
         let attributes = normalize(self.map_attributes(user));
@@ -254,7 +257,7 @@ impl LdapAuthenticator {
         })
     }
 
-    /// What tells the person of an entry from others who had the same name.
+    /// Returns the id that distinguishes this account from earlier ones with the same name.
     pub fn account_id(&self, entry: &Entry) -> AccountId {
         if self.id_attributes.is_empty() {
             return AccountId::NotSupported;
@@ -272,7 +275,7 @@ impl LdapAuthenticator {
         })
     }
 
-    /// The present user name of the person with an id.
+    /// Returns the current user name of the account with this id.
     async fn find_name_by_id(&self, id: &str) -> Result<Option<UserName>, castor_ldap::LdapError> {
         let value = id
             .strip_prefix(self.name)
@@ -296,8 +299,9 @@ impl LdapAuthenticator {
         Ok(None)
     }
 
-    /// The person with a user name. People may type another attribute when they sign in, so the entry is searched by its own
-    /// name first, and then by what its owner types: the filter may leave out somebody who cannot sign in.
+    /// Finds a user by the name in a session. If users log in with another attribute, the entry is
+    /// first found by its user name. It is then looked up again by its login name, because the
+    /// filter may exclude it.
     async fn find_by_user_name(&self, name: &str) -> Result<UserLookup, castor_ldap::LdapError> {
         let is_user_name =
             |attribute: &String| attribute.eq_ignore_ascii_case(&self.name_attribute);
@@ -358,10 +362,11 @@ impl LdapAuthenticator {
             .collect()
     }
 
-    /// The attributes of a user who signs in with another handler.
+    /// Returns the attributes of a user who logs in with another handler.
     ///
     /// # Errors
-    /// The directory cannot be asked, or several entries have this name.
+    ///
+    /// Fails if the directory is unavailable, or several entries have this name.
     #[boxed]
     pub async fn look_up_attributes(
         &self,
@@ -429,7 +434,7 @@ impl LdapAuthenticator {
 
     fn on_bind_failure(&self, failure: BindRejection) -> HandlerOutcome {
         let rejection = match failure.reason {
-            // Without a search nobody can tell whether the name or the password is wrong.
+            // Without a search, a wrong name and a wrong password are indistinguishable.
             RejectionReason::WrongPassword if !self.directory.can_search() => {
                 AuthnRejection::UnknownUser
             }
@@ -520,7 +525,7 @@ impl Authenticator for LdapAuthenticator {
             return self.reject_password_change(credential);
         }
         Box::pin(async move {
-            // A directory that cannot search is the last handler, so it always answers itself.
+            // An unsearchable directory is always the last handler, so it handles every name.
             if self.directory.can_search()
                 && self.has_user(credential.username()).await == Some(false)
             {
@@ -569,7 +574,8 @@ impl Authenticator for LdapAuthenticator {
 
     fn has_user<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            // A directory that cannot search is the last handler, so no later one depends on this answer.
+            // An unsearchable directory is always the last handler, so no later one depends on this
+            // result.
             if !self.directory.can_search() {
                 return Some(false);
             }
@@ -600,7 +606,7 @@ impl Authenticator for LdapAuthenticator {
     ) -> BoxFuture<'a, Option<AccountTrace>> {
         Box::pin(async move {
             let lookup = async {
-                // The filter may leave out somebody for a while.
+                // Bypass the filter, which may exclude a user temporarily.
                 let entries = self
                     .directory
                     .find_by_attribute(&self.name_attribute, Some(username))
@@ -668,7 +674,7 @@ impl Authenticator for LdapAuthenticator {
     }
 }
 
-/// The reason for the audit record.
+/// Converts the reason for a failed bind to the one for the audit log.
 pub fn map_rejection(reason: RejectionReason) -> AuthnRejection {
     match reason {
         RejectionReason::WrongPassword => AuthnRejection::WrongPassword,
@@ -684,7 +690,7 @@ pub fn map_rejection(reason: RejectionReason) -> AuthnRejection {
     }
 }
 
-/// Pairs of the name in the directory and the name for applications.
+/// Parses `name` or `name:alias` settings into pairs of a source name and the name for services.
 pub(super) fn parse_mappings(attributes: &[String]) -> Vec<(String, String)> {
     let mappings = attributes.iter().map(|attribute| {
         let (source_name, output_name) =
@@ -694,7 +700,7 @@ pub(super) fn parse_mappings(attributes: &[String]) -> Vec<(String, String)> {
     mappings.collect()
 }
 
-/// A value as text; binary values are in base64.
+/// Converts a value to a string, using base64 for binary data.
 pub(super) fn format_value(value: &[u8], is_binary: bool) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !is_binary => text.to_owned(),

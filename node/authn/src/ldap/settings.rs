@@ -1,4 +1,4 @@
-//! What a directory is reached and searched with, made from its settings.
+//! Converts a directory's configuration into settings for the LDAP client.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use castor_config::pem;
 use castor_config::source::read_bounded;
 use castor_user::name::to_skeleton;
 
-/// Attributes with an id that a person keeps for life: those of Active Directory, FreeIPA, 389 Directory Server, eDirectory, and
-/// OpenLDAP with most others. The first that an entry has counts. `entryUUID` is the last one, because a later release of
-/// another server may bring it along.
+/// The attributes with a permanent account id in Active Directory, FreeIPA, 389 Directory Server,
+/// eDirectory, and OpenLDAP and most others. The first one that an entry has is used. `entryUUID`
+/// comes last, because an upgrade of another server may add it.
 const DEFAULT_ID_ATTRIBUTES: [&str; 5] = [
     "objectGUID",
     "ipaUniqueID",
@@ -24,7 +24,6 @@ const DEFAULT_ID_ATTRIBUTES: [&str; 5] = [
     "entryUUID",
 ];
 
-/// The attributes with an id that people keep for life.
 pub(super) fn id_attributes(settings: &config::DirectoryConfig) -> Vec<String> {
     match settings.person_id.as_deref().map(str::trim) {
         None => DEFAULT_ID_ATTRIBUTES.map(str::to_owned).to_vec(),
@@ -33,7 +32,6 @@ pub(super) fn id_attributes(settings: &config::DirectoryConfig) -> Vec<String> {
     }
 }
 
-/// Where the directory has its people.
 pub(super) fn user_search(
     settings: &config::DirectoryConfig,
     filter: filter::FilterTemplate,
@@ -69,7 +67,6 @@ pub(super) fn group_search(settings: &config::GroupSearchConfig) -> Result<Group
     })
 }
 
-/// The password in a file.
 pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, String> {
     let describe_error = |error: std::io::Error| {
         let file = path.display();

@@ -1,7 +1,8 @@
-//! Reads and checks the password hashes that other programs have stored.
+//! Parses and verifies password hashes that other software has stored.
 //!
-//! A value with a prefix of Spring Security, or in a format that names itself, is read as that. Every cost is limited, because
-//! whoever can write to the table must not be able to occupy the password threads.
+//! A Spring Security prefix or a self-describing format takes precedence over the configured
+//! format. All costs are limited, so that write access to the table is not enough to tie up the
+//! hashing threads.
 
 use std::num::NonZeroU32;
 
@@ -19,7 +20,7 @@ use super::plain_text::looks_like_hash;
 use super::sha_crypt::ShaCrypt;
 use crate::password::{Argon2Cost, MAX_MEMORY_KIB, PasswordVerifier};
 
-/// Each limit is a few seconds of one processor.
+/// Each limit corresponds to a few seconds of CPU time.
 const MAX_BCRYPT_COST: u32 = 15;
 const MAX_PBKDF2_ROUNDS: u32 = 5_000_000;
 const MAX_SHA_CRYPT_ROUNDS: u32 = 1_000_000;
@@ -67,7 +68,7 @@ enum HashFunction {
     Argon2(argon2::Algorithm, argon2::Version, Params),
     Scrypt(scrypt::Params),
     Pbkdf2(pbkdf2::Algorithm, NonZeroU32),
-    /// The library takes the whole text.
+    /// The library takes the whole encoded hash.
     Bcrypt(String),
     ShaCrypt(ShaCrypt, sha_crypt::Params),
     Weak {
@@ -79,7 +80,7 @@ enum HashFunction {
 type ParseResult = Result<ForeignHash, ForeignHashError>;
 
 impl ForeignHash {
-    /// Reads a stored value. `salt` is that of a column of its own.
+    /// Parses a stored value. `salt` comes from a separate column.
     pub(super) fn parse(stored: &str, salt: &str, rules: HashRules) -> ParseResult {
         let prefixed = stored
             .strip_prefix('{')
@@ -187,7 +188,7 @@ fn compute_digest(format: HashFormat, data: &[u8]) -> Vec<u8> {
     digest::digest(algorithm, data).as_ref().to_vec()
 }
 
-/// `None` if the id is not a prefix: a salt of Spring Security also stands in braces.
+/// Returns `None` if `id` is not a known prefix. Spring Security also puts salts in braces.
 fn parse_prefixed(id: &str, text: &str) -> Option<ParseResult> {
     if let Some(format) = HashFormat::parse(id) {
         return Some(parse_in_format(format, text, "", false));
@@ -226,7 +227,7 @@ fn parse_ldap(id: &str, text: &str) -> Option<ParseResult> {
     })
 }
 
-/// `None` if the text does not name its format.
+/// Returns `None` if the text does not name its format.
 fn parse_self_describing(text: &str) -> Option<ParseResult> {
     let fields: Vec<&str> = text.split('$').collect();
     Some(match *fields.as_slice() {
@@ -240,7 +241,7 @@ fn parse_self_describing(text: &str) -> Option<ParseResult> {
         ["", "5", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha256, &fields),
         ["", "6", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha512, &fields),
         ["", "argon2id" | "argon2i", ..] => parse_argon2(text),
-        // As Django stores it.
+        // Django's format.
         ["pbkdf2_sha256", rounds, salt, hash] => {
             let hash = STANDARD.decode(hash).unwrap_or_default();
             make_pbkdf2(
@@ -298,7 +299,7 @@ fn parse_argon2(text: &str) -> ParseResult {
         return Err(ForeignHashError::CostTooHigh);
     }
     let algorithm = argon2::Algorithm::new(phc.algorithm.as_str());
-    // Hashes of the first version do not name it.
+    // Hashes from the first version of Argon2 have no version field.
     let version = argon2::Version::try_from(phc.version.unwrap_or(16));
     let (Ok(algorithm), Ok(version), Some(salt), Some(hash)) =
         (algorithm, version, phc.salt, phc.hash)

@@ -1,7 +1,8 @@
-//! The handler for users in a PostgreSQL, MariaDB or MySQL database.
+//! Authenticates users from a PostgreSQL, MariaDB or MySQL database.
 //!
-//! One query returns the user's row, or several rows that differ only in attributes. A row that cannot be read is an outage and not
-//! a refusal: it neither logs the user in nor ends their sessions.
+//! One query returns the user's row, or several rows that differ only in attributes. An unreadable
+//! row is treated as an outage rather than a rejection: the login fails, but the user's sessions
+//! continue.
 
 mod hash;
 mod plain_text;
@@ -42,7 +43,8 @@ pub struct SqlAuthenticator {
     searches_by_name: bool,
     database: Arc<SqlSource>,
     pool: Arc<HashPool>,
-    /// The hash that was last checked. Passwords for unknown names are checked against it, which takes as long.
+    /// The most recently checked hash. It is verified for unknown names, so that they take equally
+    /// long.
     dummy_hash: ArcSwapOption<ForeignHash>,
 }
 
@@ -52,7 +54,7 @@ impl std::fmt::Debug for SqlAuthenticator {
     }
 }
 
-/// A database whose settings cannot be used.
+/// The settings of a database are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("authn.sql ({name}): {cause}")]
 pub struct SqlConfigError {
@@ -74,7 +76,7 @@ struct AccountRow {
 }
 
 impl AccountRow {
-    /// Without an id, only the hash tells two accounts with one name apart.
+    /// Without an id, only the hash distinguishes two accounts with the same name.
     fn is_same_account(&self, other: &Self) -> bool {
         self.stored_name == other.stored_name
             && self.identity == other.identity
@@ -95,7 +97,7 @@ enum RowNameError {
     Unverified,
 }
 
-/// Why a name has no account that could be checked.
+/// Why a lookup yields no usable account.
 enum SqlLookupError {
     Rejected(AuthnRejection),
     Unavailable(RowReadError),
@@ -128,7 +130,8 @@ impl SqlAuthenticator {
     /// Reads the files that the settings name, without connecting.
     ///
     /// # Errors
-    /// What is wrong, with the setting and a remedy.
+    ///
+    /// The message names the invalid setting and a remedy.
     pub fn open(
         settings: &UserDatabaseConfig,
         pool: Arc<HashPool>,
@@ -159,7 +162,7 @@ impl SqlAuthenticator {
         })
     }
 
-    /// Time within which a user who is disabled or deleted loses their sessions.
+    /// Returns the time within which the sessions of a disabled or deleted user end.
     pub fn absent_after(&self) -> Duration {
         self.absent_after
     }
@@ -187,7 +190,7 @@ impl SqlAuthenticator {
             let name = normalize_name(&stored);
             name == stored || !stored_names.contains(&*name)
         });
-        // Another user's email column must not capture a name.
+        // Prefer a match on the user name to a match on another user's email column.
         let has_name = |row: &Attributes| normalize_name(&stored_name(row)) == name;
         if rows.iter().any(has_name) {
             rows.retain(has_name);
@@ -308,7 +311,7 @@ impl SqlAuthenticator {
         Ok(accept(account, attributes, password_problem))
     }
 
-    /// `None` if the account has no password.
+    /// Returns `None` if the account has no password.
     fn parse_hash(&self, account: &AccountRow) -> Result<Option<ForeignHash>, ForeignHashError> {
         if account.hash.trim().is_empty() {
             return Ok(None);

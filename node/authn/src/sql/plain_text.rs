@@ -1,12 +1,13 @@
-//! Tells plain-text passwords from hashes in formats that Castor cannot check.
+//! Distinguishes plain-text passwords from hashes in unsupported formats.
 //!
-//! Tables often mix both. If a hash were taken for plain text, anyone with a copy of the table could log in with it. The rules
-//! look at the shape of a value, because no list of prefixes is complete.
+//! Tables often mix both. If a hash were treated as plain text, anyone with a copy of the table
+//! could log in with it. The rules are heuristics on the shape of a value, because no list of
+//! prefixes is complete.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
-/// Parts of the names that programs give to their schemes.
+/// Substrings of common scheme names.
 const SCHEMES: [&str; 9] = [
     "argon", "crypt", "md4", "md5", "mysql", "pbkdf", "plain", "scram", "sha",
 ];
@@ -14,7 +15,8 @@ const SCHEMES: [&str; 9] = [
 const MIN_HEX_DIGEST_LEN: usize = 32;
 const MIN_BASE64_DIGEST_LEN: usize = 22;
 
-/// Whether a stored value has the shape of a hash, or of the `!` or `*` that replaces the hash of a locked account.
+/// Returns whether a stored value looks like a hash, or like the `!` or `*` that marks a locked
+/// account.
 pub(super) fn looks_like_hash(value: &str) -> bool {
     if is_lock_marker(value.trim()) {
         return true;
@@ -28,7 +30,7 @@ pub(super) fn looks_like_hash(value: &str) -> bool {
         || has_scheme(value)
 }
 
-/// Matches the marks of crypt(3) and of shadow files, and Django's unusable password.
+/// Matches the markers of crypt(3) and shadow files, and Django's unusable password.
 fn is_lock_marker(value: &str) -> bool {
     let is_random =
         |rest: &str| rest.len() == 40 && rest.bytes().all(|byte| byte.is_ascii_alphanumeric());

@@ -14,7 +14,7 @@ pub(super) enum ShaCrypt {
 }
 
 impl ShaCrypt {
-    /// Whether a text has the length and the alphabet of an encoded digest.
+    /// Returns whether a text has the length and the alphabet of an encoded digest.
     pub(super) fn is_digest(self, text: &str) -> bool {
         let length = match self {
             Self::Sha256 => 43,

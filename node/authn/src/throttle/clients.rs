@@ -1,7 +1,8 @@
-//! Slows down those who guess the secrets of applications, or the codes that devices show.
+//! Rate limits for guessing client secrets and device user codes.
 //!
-//! Wrong secrets count for the application and the address together. So nobody can lock an application out from elsewhere. Only
-//! wrong secrets take a place among the attempts at the same moment, because an application may ask for many tokens at once.
+//! Wrong secrets are counted per client and address, so an attacker cannot lock a client out from
+//! elsewhere. Only wrong secrets count toward the limit on concurrent attempts, because a client
+//! may request many tokens at once.
 
 use std::net::IpAddr;
 
@@ -10,16 +11,19 @@ use castor_config::ThrottleConfig;
 use castor_proto::failures::FailureKey;
 use castor_util::boxed;
 
-/// Takes the place of eight bytes that are zero in every other counter: the first ones of IPv4, the last ones of IPv6.
+/// Replaces eight bytes that are zero in every other counter's address: the first for IPv4, the
+/// last for IPv6.
 const CLIENT_TAG: [u8; 8] = *b"\0client\0";
-/// What stands for the codes of all devices in place of a client id.
+/// The pseudo client id under which user codes are counted.
 pub(super) const USER_CODE_CLIENT_ID: &str = "codes of devices";
 
 impl Throttle {
-    /// Counts the secret that an application has shown. The answer may say whether it was right only if it is not refused here.
+    /// Records the result of checking a client secret. The caller may reveal that result only if
+    /// this returns `Ok`.
     ///
     /// # Errors
-    /// Too many were wrong from this address.
+    ///
+    /// Fails if this address sent too many wrong secrets.
     #[boxed]
     pub async fn record_client_secret(
         &self,
@@ -29,7 +33,7 @@ impl Throttle {
     ) -> Result<(), Throttled> {
         let config = self.0.config.load_full();
         let limits = &config.authn.throttle;
-        // Without an address, a guess would count for everybody.
+        // Without an address, guesses would lock out the client itself.
         let Some(address) = address.filter(|_| limits.enabled) else {
             return Ok(());
         };
@@ -43,10 +47,12 @@ impl Throttle {
         Ok(())
     }
 
-    /// Counts the code of a device that somebody has typed. A right one clears nothing: whoever guesses can start a device of their own.
+    /// Records the result of looking up a user code. A valid code does not reset the counter,
+    /// because an attacker can obtain valid codes.
     ///
     /// # Errors
-    /// Too many were wrong from this address.
+    ///
+    /// Fails if this address sent too many wrong codes.
     #[boxed]
     pub async fn record_user_code(
         &self,
@@ -67,7 +73,7 @@ impl Throttle {
         Ok(())
     }
 
-    /// Looks at the count without a place among the attempts.
+    /// Checks the limits without registering an attempt.
     fn ensure_not_throttled(
         &self,
         limits: &ThrottleConfig,
@@ -92,7 +98,7 @@ impl Throttle {
     }
 }
 
-/// Whether something counts against an address without a name.
+/// Returns whether limits on the address alone apply.
 pub(super) fn is_limited_by_address(limits: &ThrottleConfig, address: IpAddr) -> bool {
     let mut shared = limits.shared_addresses.iter();
     limits.enabled && !shared.any(|range| range.contains(address))
@@ -102,13 +108,13 @@ fn tag_address(address: [u8; 16]) -> [u8; 16] {
     replace_half(address, [0; 8], CLIENT_TAG)
 }
 
-/// The address in the counter of a client; `None` for other counters.
+/// Returns the address in a client's counter, or `None` for other counters.
 pub(super) fn untag_address(address: &[u8; 16]) -> Option<[u8; 16]> {
     let untagged = replace_half(*address, CLIENT_TAG, [0; 8]);
     (untagged != *address).then_some(untagged)
 }
 
-/// Puts one text in place of another at the begin, or else at the end.
+/// Replaces `from` with `to` in the first half of the address, or else in the second.
 fn replace_half(mut address: [u8; 16], from: [u8; 8], to: [u8; 8]) -> [u8; 16] {
     let (first, last) = address.split_at_mut(8);
     if *first == from {

@@ -1,7 +1,9 @@
-//! Limits how many devices begin from one address. They need no secret, and each takes memory on every node for some minutes.
+//! Limits device authorization requests per address. They need no secret, and each takes memory on
+//! every node for some minutes.
 //!
-//! Each node counts for itself, and nothing is a failure, so operators find nothing to list or to clear. A proxy cannot do all of
-//! this: devices also begin at the token endpoint, where only the body tells them from other requests.
+//! The limit is per node, and is not a failure counter, so operators cannot list or reset it. A
+//! reverse proxy cannot fully replace it: such requests also arrive at the token endpoint, where
+//! only the body identifies them.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
@@ -12,25 +14,27 @@ use castor_proto::ids::WallMs;
 use super::clients::is_limited_by_address;
 use super::{Throttle, ThrottleScope, Throttled, network_prefix};
 
-/// How many devices can begin at once, such as those of a class.
+/// Enough for a classroom of devices.
 const BURST: u64 = 100;
-/// After them, one more can begin in this time.
+/// After the burst, one request is allowed per interval.
 const INTERVAL_MS: u64 = 1_000;
-/// Addresses share so many places, so that no flood takes more memory.
+/// Addresses are hashed into a fixed table, so that a flood takes no extra memory.
 const SLOTS: u64 = 4_096;
 
-/// For each address the time at which its devices so far would have begun, had they kept the pace.
+/// Stores for each address the time by which its requests so far would have arrived at the
+/// sustained rate.
 pub(super) struct DeviceRateLimiter {
     slots: Box<[AtomicU64]>,
-    /// Nobody can choose an address that shares the place of another one.
+    /// Randomly keyed, so that an attacker cannot choose a colliding address.
     hasher: RandomState,
 }
 
 impl Throttle {
-    /// Counts a device that begins without a secret.
+    /// Counts a device authorization request from a public client.
     ///
     /// # Errors
-    /// Too many have begun from this address.
+    ///
+    /// Fails if this address sent too many.
     pub fn check_device_request(&self, address: Option<IpAddr>) -> Result<(), Throttled> {
         let config = self.0.config.load();
         let limited =

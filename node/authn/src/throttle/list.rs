@@ -1,7 +1,8 @@
-//! Lists the failed sign-ins for operators, and clears them.
+//! Lists and clears failure counters, for operators.
 //!
-//! A counter has only the digest of a user name. Names that a handler can list are found by computing their digests.
-//! Any other name stays hidden, because it may be a password that somebody typed into the wrong field.
+//! A counter stores only the digest of a user name. The names that a handler can list are recovered
+//! by computing their digests. Any other name stays hidden, because it may be a password that was
+//! entered in the wrong field.
 
 use std::collections::HashMap;
 use std::net::Ipv6Addr;
@@ -20,7 +21,7 @@ use super::{
 
 /// Length of a handle in bytes, before hexadecimal encoding.
 const HANDLE_BYTES: usize = 10;
-/// Most keys in one command, because each requires a look at every minute that is kept.
+/// The limit on keys per command, because each key requires a scan of all retained minutes.
 const CLEAR_BATCH_SIZE: usize = 256;
 
 /// Selects counters; a counter must match every given field.
@@ -32,18 +33,18 @@ pub struct ThrottleFilter {
     pub user: Option<String>,
     /// Counters of this address or its network, for any user name and for the address alone.
     pub address: Option<String>,
-    /// Only counters that refuse sign-ins now.
+    /// Only counters that currently block attempts.
     pub only_blocked: bool,
-    /// The client ids of all applications, which name their counters.
+    /// All client ids, for resolving the names of client counters.
     pub clients: Vec<String>,
 }
 
 /// The failures of one user from one address, or of one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ThrottleCounter {
-    /// Name of the counter for operators, the same on every node.
+    /// The counter's id for operators. It is the same on every node.
     pub handle: String,
-    /// What is counted.
+    /// The kind of counter.
     pub scope: ThrottleScope,
     /// The user name or the client id, if it is known.
     pub user: Option<String>,
@@ -53,36 +54,36 @@ pub struct ThrottleCounter {
     pub failures: u64,
     /// Time of the latest failure.
     pub last_failure: WallMs,
-    /// When sign-ins are accepted again; `None` if they are not refused.
+    /// When attempts are allowed again. `None` if they are not blocked.
     pub blocked_until: Option<WallMs>,
     key: FailureKey,
 }
 
-/// Clearing stopped before the end.
+/// Only some of the counters were cleared.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct PartialClearError {
     /// Number of counters that were cleared.
     pub cleared: usize,
-    /// Why the rest was not.
+    /// The error that stopped the operation.
     pub error: ReplicationError,
 }
 
 impl Throttle {
-    /// Whether wrong passwords are counted.
+    /// Returns whether password throttling is enabled.
     pub fn is_enabled(&self) -> bool {
         self.0.config.load().authn.throttle.enabled
     }
 
-    /// The counters that matter now, the latest failure first. Goes through all counters and all user names, so call it
-    /// on a blocking thread.
+    /// Returns the matching counters, most recent failure first. This scans all counters and user
+    /// names, so call it on a blocking thread.
     pub fn list_counters(&self, filter: &ThrottleFilter) -> Vec<ThrottleCounter> {
         let config = self.0.config.load();
         let limits = &config.authn.throttle;
         let now = self.0.replica.now();
         let since = now.saturating_sub(limits.window.as_millis());
         let names = self.names_by_digest(filter);
-        // An operator may have the mask of a name from the audit record.
+        // An operator may search by a masked name from the audit log.
         let mask = filter.user.as_deref().filter(|user| is_mask(user));
         let tallies = self.0.replica.store().failures().tally_all(since);
         let keyring = self.0.replica.keyring();
@@ -113,10 +114,11 @@ impl Throttle {
         entry
     }
 
-    /// Clears these counters on every node, so that sign-ins are accepted again.
+    /// Clears these counters on all nodes.
     ///
     /// # Errors
-    /// Too many requests are under way, or replication has stopped; some counters may be cleared already.
+    ///
+    /// Fails if the replica is overloaded or has stopped. Some counters may already be cleared.
     #[boxed]
     pub async fn clear(&self, counters: &[ThrottleCounter]) -> Result<(), PartialClearError> {
         let mut cleared = 0;
@@ -149,8 +151,8 @@ impl Throttle {
         }
     }
 
-    /// The names behind the digests, as far as they are known. Computes the digests under every key of the ring,
-    /// because a counter may be older than the last change of keys.
+    /// Maps digests to the known names. Uses every key of the key ring, because a counter may
+    /// predate the last rotation.
     fn names_by_digest(&self, filter: &ThrottleFilter) -> HashMap<[u8; 16], String> {
         let (keyring, config) = (self.0.replica.keyring(), self.0.config.load());
         let mut names = HashMap::new();
@@ -162,7 +164,7 @@ impl Throttle {
             }
         };
         match &filter.user {
-            // The operator who asks for a name knows it already.
+            // An operator who searches for a name already knows it.
             Some(name) => insert(name),
             None => {
                 filter.clients.iter().for_each(|client| insert(client));
@@ -191,7 +193,7 @@ impl ThrottleFilter {
         let equals = |expected: &Option<String>, actual: &str| {
             expected.as_deref().is_none_or(|w| w == actual)
         };
-        // If a name was asked for, only its digest has a name.
+        // With a user filter, only that user's digest is resolved to a name.
         let user = self.user.is_none() || counter.user.is_some();
         let address = self.address.as_deref().is_none_or(|expected| {
             let expected = expected

@@ -1,7 +1,9 @@
-//! Masks typed names that no source knows: people sometimes type a password into the field for the name.
+//! Masks unknown user names in the audit log, because users sometimes enter a password in the name
+//! field.
 //!
-//! A mask is a digest under a key of the cluster. So all nodes write the same one, which can be counted, and whoever has only
-//! the record cannot try names. An operator who knows the name still finds its events, also after a change of keys.
+//! A mask is a digest under a cluster key. All nodes write the same mask for a name, so its events
+//! can be counted, but the log alone does not allow guessing names. An operator who knows the name
+//! can still find its events, even after a key rotation.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::Hash;
@@ -16,32 +18,32 @@ use castor_user::name::to_skeleton;
 use castor_util::boxed;
 use castor_util::clock::Rng;
 
-/// What a mask begins with.
 const MASK_PREFIX: &str = "masked:";
 /// Bytes of the digest in a mask.
 const MASK_BYTES: usize = 10;
-/// Names that a node remembers because a source has had them.
+/// How many existing user names a node caches.
 const MAX_KNOWN_NAMES: usize = 10_000;
-/// Masks that a node remembers, as many as refusals.
+/// Equals the number of rejected logins that a node retains.
 const MAX_RECENT_MASKS: usize = 4_000;
-/// Names that are looked up at the same time. Whoever tries many gets masks for the others, and directories get no flood.
+/// Beyond this, names are masked without a lookup, so that an attacker cannot flood the
+/// directories.
 const MAX_CONCURRENT_LOOKUPS: usize = 4;
-/// Time for the sources to find a name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 type NameDigest = [u8; 16];
 
-/// What a node remembers of typed names.
+/// This node's cache of entered names.
 pub(super) struct NameCache {
-    /// A key of this process: these digests never leave it.
+    /// A per-process key. Digests under it never leave the process.
     secret: [u8; 32],
     known: Mutex<BoundedSet<NameDigest>>,
-    /// Each with the digest of its name, for searches when the key of the cluster is gone.
+    /// Recent masks with the local digest of their name, for searches after their cluster key has
+    /// been removed.
     masks: Mutex<BoundedSet<(NameDigest, String)>>,
     lookups: Semaphore,
 }
 
-/// The last values, each once.
+/// A set that evicts its oldest value when it is full.
 struct BoundedSet<T> {
     capacity: usize,
     members: HashSet<T>,
@@ -86,7 +88,7 @@ impl NameCache {
 }
 
 impl Throttle {
-    /// Remembers that a source has this name.
+    /// Records that a user with this name exists.
     pub fn remember_name(&self, name: &str) {
         let cache = &self.0.names;
         let digest = cache.digest(UserKey::new(name).as_str());
@@ -94,7 +96,8 @@ impl Throttle {
         known.unwrap_or_else(PoisonError::into_inner).insert(digest);
     }
 
-    /// The typed name for the record, or its mask if this node knows of no source that has it. Asks no directory.
+    /// Returns the name if this node knows that the user exists, and otherwise its mask. Does not
+    /// query any directory.
     #[boxed]
     pub async fn loggable_name(&self, name: &str) -> String {
         match self.is_remembered(name) || self.is_in_users_file(name).await {
@@ -103,7 +106,8 @@ impl Throttle {
         }
     }
 
-    /// The same, after a look into all sources. It takes the same time for every name.
+    /// Like `loggable_name`, but queries all sources for a name that this node does not know. It
+    /// does not stop at the first match, to keep the timing uniform.
     #[boxed]
     pub async fn loggable_name_with_lookup(&self, name: &str) -> String {
         match self.user_exists(name).await {
@@ -112,7 +116,7 @@ impl Throttle {
         }
     }
 
-    /// Whether a source has this name; false if none can tell now.
+    /// Returns whether a source has this name. Returns false if that cannot be determined now.
     #[boxed]
     pub async fn user_exists(&self, name: &str) -> bool {
         let config = self.0.config.load_full();
@@ -144,7 +148,7 @@ impl Throttle {
             .contains(&cache.digest(UserKey::new(name).as_str()))
     }
 
-    /// Whether the users file has the name. It answers at once.
+    /// This needs no I/O.
     async fn is_in_users_file(&self, name: &str) -> bool {
         let file = self
             .0
@@ -157,7 +161,7 @@ impl Throttle {
         }
     }
 
-    /// What stands for this name in the record.
+    /// Returns the mask for a name under the current key.
     pub fn mask(&self, name: &str) -> String {
         let config = self.0.config.load();
         let name = config.authn.parse_typed_name(name);
@@ -171,7 +175,8 @@ impl Throttle {
         mask
     }
 
-    /// Everything that may stand for this name in the record: a mask for each key, and those of keys that are gone.
+    /// Returns all masks that the log may have for a name: one per key, and cached ones from
+    /// removed keys.
     pub fn all_masks(&self, name: &str) -> BTreeSet<String> {
         let config = self.0.config.load();
         let name = config.authn.parse_typed_name(name);
@@ -194,14 +199,13 @@ impl Throttle {
     }
 }
 
-/// The mask of a name with this digest.
 pub(super) fn format_mask(digest: &NameDigest) -> String {
     let bytes = digest.iter().take(MASK_BYTES);
     let hex: String = bytes.map(|byte| format!("{byte:02x}")).collect();
     format!("{MASK_PREFIX}{hex}")
 }
 
-/// Whether a text is a mask.
+/// Returns whether a string has the format of a mask.
 pub fn is_mask(text: &str) -> bool {
     let hex = text.strip_prefix(MASK_PREFIX);
     hex.is_some_and(|hex| {

@@ -1,18 +1,19 @@
-//! Slows down clients whose sign-ins fail (rule 25).
+//! Rate limits for failed logins (rule 25).
 //!
-//! Failures are counted for the whole cluster in two ways: for a user name from an address, and for an address alone.
-//! Above the limit, sign-ins are refused for a while without a check of the password, whether it is right or wrong and
-//! whether the user exists or not. Refused attempts do not count. The pause grows with each failure.
+//! Failures are counted cluster-wide, both per user name and IP address and per IP address alone.
+//! Above a limit, logins are rejected for a while without checking the password or the existence of
+//! the user. Throttled attempts are not counted. The delay grows with each failure.
 //!
-//! A successful sign-in, or an operator, clears the failures of that user from that address. Those of the address alone
-//! stay, because otherwise an attacker with one account could guess the passwords of others.
+//! A successful login, or an operator, resets the counter of that user and address. A login does
+//! not reset the counter of the address, or an attacker with one account could keep guessing the
+//! passwords of others.
 //!
-//! Wrong codes of second factors count for the person alone, whatever the address, and apart from passwords. They always
-//! count, also where those of passwords do not. Wrong secrets of applications count for the application and the address.
+//! Wrong MFA codes are counted separately, per user from any address, even if password throttling
+//! is disabled. Wrong client secrets are counted per client and address.
 //!
-//! Names are stored as keyed digests, because users sometimes type a password into the field for the name. Failures on
-//! a peer arrive a moment later. Until then, a node limits the attempts that run at the same time, for each user from
-//! one address and for each address, to the number that may fail.
+//! Names are stored as keyed digests, because users sometimes enter a password in the name field.
+//! Failures on other nodes arrive with a short delay. Each node also limits the concurrent attempts
+//! per counter to the number that may still fail.
 
 mod clients;
 mod devices;
@@ -41,27 +42,27 @@ use rule::BackoffRule;
 pub use list::{PartialClearError, ThrottleCounter, ThrottleFilter};
 pub use masking::is_mask;
 
-/// How long a failure waits for a place in the queue of a busy replica before it is lost. Until then its attempt counts
-/// as running.
+/// How long to wait for room in a busy replica's queue before a failure is dropped. Until then its
+/// attempt remains in flight.
 const RECORD_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What the failures were counted for when an attempt is refused.
+/// The kind of counter that throttles an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ThrottleScope {
-    /// The user name from this address.
+    /// Passwords for one user name from one address.
     User,
-    /// The address, for all user names.
+    /// Passwords for all user names from one address.
     Address,
-    /// The codes of a person, from everywhere.
+    /// MFA codes of one user, from any address.
     Code,
-    /// The secret of an application, from this address.
+    /// Secrets of one client from one address.
     Client,
-    /// Devices from this address: wrong codes of them, or how many begin.
+    /// Wrong user codes, or device authorization requests, from one address.
     Device,
 }
 
 impl ThrottleScope {
-    /// The word for metrics, audit record and lists.
+    /// Returns the label for metrics, the audit log and listings.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::User => "user",
@@ -82,12 +83,12 @@ impl ThrottleScope {
     }
 }
 
-/// An attempt that is refused without a check of the password.
+/// The rejection of an attempt by a rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Throttled {
     /// Which counter is over its limit.
     pub scope: ThrottleScope,
-    /// Seconds until sign-ins are accepted again, if no other one fails.
+    /// Seconds until attempts are allowed again, unless there are further failures.
     pub seconds: u64,
 }
 
@@ -103,10 +104,11 @@ struct Inner {
     lost_total: IntCounter,
 }
 
-/// Number of attempts that this node is checking, by counter. Each is a request, so the limit on connections applies.
+/// The number of attempts in progress on this node, by counter. Each is a request, so the
+/// connection limit bounds the map.
 type InFlightAttempts = HashMap<FailureKey, u64>;
 
-/// Counts failures and refuses attempts; cheap to clone.
+/// Counts failures and throttles attempts. It is cheap to clone.
 #[derive(Clone)]
 pub struct Throttle(Arc<Inner>);
 
@@ -116,11 +118,11 @@ impl std::fmt::Debug for Throttle {
     }
 }
 
-/// An attempt that may go on; the caller reports how it ended.
+/// A permitted attempt. The caller must record its outcome.
 #[derive(Debug)]
 #[must_use = "an attempt is counted only if its outcome is reported"]
 pub struct ThrottleAttempt {
-    /// `None` if failures are not counted.
+    /// `None` if throttling is disabled.
     tracked: Option<(Throttle, CounterKeys)>,
 }
 
@@ -138,11 +140,12 @@ impl CounterKeys {
 }
 
 impl Throttle {
-    /// Counts on the replica behind `handle`. The handlers in `people` tell the user names when an operator lists the
-    /// counters.
+    /// Creates a throttle that stores its counters in `replica`. The `handlers` supply the user
+    /// names for listings.
     ///
     /// # Errors
-    /// A metric is registered already.
+    ///
+    /// Fails if a metric is already registered.
     pub fn new(
         replica: ReplicationHandle,
         config: LiveConfig,
@@ -183,10 +186,11 @@ impl Throttle {
         })))
     }
 
-    /// Allows an attempt of this user name from this address, or refuses it.
+    /// Starts a password attempt for a user name from an address.
     ///
     /// # Errors
-    /// Too many attempts have failed.
+    ///
+    /// Fails if there were too many failures.
     pub fn begin_login_attempt(
         &self,
         username: &str,
@@ -202,10 +206,11 @@ impl Throttle {
         self.begin_attempt(limits, self.login_keys(limits, name, client))
     }
 
-    /// Allows a code of a second factor of this person, or refuses it.
+    /// Starts an MFA code attempt for a user.
     ///
     /// # Errors
-    /// Too many were wrong.
+    ///
+    /// Fails if there were too many wrong codes.
     pub fn begin_code_attempt(&self, user: &str) -> Result<ThrottleAttempt, Throttled> {
         let config = self.0.config.load();
         self.begin_attempt(&config.authn.throttle, self.code_keys(user))
@@ -218,8 +223,9 @@ impl Throttle {
     ) -> Result<ThrottleAttempt, Throttled> {
         let now = self.0.replica.now();
         {
-            // One lock covers the check and the entry. Otherwise two threads could both take the last place. A failure
-            // is counted before its attempt is removed here, so it is never missing in both.
+            // Check and register under one lock, or two threads could both take the last attempt. A
+            // failure is recorded before its attempt leaves this map, so it is always in at least
+            // one of the two.
             let mut in_flight = self.in_flight();
             if let Some(throttled) = self.check_limits(limits, &keys, now, &in_flight) {
                 return Err(self.count_throttled(throttled));
@@ -239,7 +245,7 @@ impl Throttle {
         throttled
     }
 
-    /// Forgets the wrong codes of a person.
+    /// Resets a user's count of wrong MFA codes.
     #[boxed]
     pub async fn reset_code_failures(&self, user: &str) {
         let key = self.code_keys(user).user;
@@ -260,7 +266,7 @@ impl Throttle {
             let tally = self.tally(limits, key, now);
             let rule = rule_for(limits, scope);
             let until = rule.blocked_until(&tally, now).or_else(|| {
-                // One attempt at a time is always allowed; otherwise nobody could sign in any more.
+                // Always allow one attempt at a time, or no login could succeed after the delay.
                 let pending = in_flight.get(key).copied().unwrap_or(0);
                 let has_budget = pending == 0 || tally.failures + pending < rule.threshold;
                 (!has_budget).then(|| now + rule.initial_delay_ms)
@@ -313,7 +319,7 @@ impl Throttle {
         }
     }
 
-    /// Forgets failures before a success.
+    /// Resets a counter after a success.
     async fn reset_failures(&self, key: FailureKey) {
         let now = self.0.replica.now();
         let tally = self.tally(&self.0.config.load().authn.throttle, &key, now);
@@ -327,14 +333,15 @@ impl Throttle {
     }
 
     fn in_flight(&self) -> MutexGuard<'_, InFlightAttempts> {
-        // Each number changes in one step, so the map is consistent even after a panic.
+        // Each count changes in one step, so the map is consistent even after a panic.
         let lock = self.0.in_flight.lock();
         lock.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ThrottleAttempt {
-    /// The credential was refused. Returns when this node has counted the failure; the others follow a moment later.
+    /// Records a rejected credential. Returns once this node has counted the failure, and other
+    /// nodes follow shortly.
     #[boxed]
     pub async fn record_failure(self) {
         let Some((throttle, keys)) = &self.tracked else {
@@ -352,7 +359,7 @@ impl ThrottleAttempt {
         }
     }
 
-    /// The credential was accepted.
+    /// Records an accepted credential, which resets the user's counter.
     #[boxed]
     pub async fn record_success(self) {
         if let Some((throttle, keys)) = &self.tracked {
@@ -396,19 +403,19 @@ fn rule_for(limits: &ThrottleConfig, scope: ThrottleScope) -> BackoffRule {
     }
 }
 
-/// Stands for an address that the proxy did not report.
+/// Used if the proxy did not report the client's address.
 const UNKNOWN_ADDRESS: [u8; 16] = [0; 16];
-/// Stands for all addresses in the counters of codes. No client has it.
+/// The address in MFA code counters. No client can have it.
 const ANY_ADDRESS: [u8; 16] = [0xff; 16];
-/// Wrong codes that start a pause.
 const MAX_WRONG_CODES: usize = 5;
-/// Wrong secrets that start a pause. Some clients send each one twice, in the header and in the body.
+/// Some clients try each secret twice, in the header and in the body.
 const MAX_WRONG_SECRETS: usize = 10;
-/// The longest pause of an application. It goes on asking with the old secret until an operator has corrected it, and should
-/// work soon after that.
+/// A client keeps retrying an old secret until an operator corrects it, and should work soon
+/// afterwards.
 const MAX_CLIENT_DELAY_MS: u64 = 60_000;
 
-/// The part of an address that is counted: the first 64 bits of IPv6, because the client can choose the rest.
+/// Returns the part of an address that is counted. For IPv6 that is the first 64 bits, because the
+/// client can choose the rest.
 fn network_prefix(client: IpAddr) -> [u8; 16] {
     match client.to_canonical() {
         IpAddr::V4(address) => address.to_ipv6_mapped().octets(),
@@ -416,7 +423,7 @@ fn network_prefix(client: IpAddr) -> [u8; 16] {
     }
 }
 
-/// The digest of a user name, the same for every spelling. Otherwise each spelling would have its own free attempts.
+/// Hashes a user name's skeleton, so that varying the spelling gives no additional attempts.
 fn name_digest(key: &KeyEntry, username: &str) -> [u8; 16] {
     let name = to_skeleton(username);
     let hash = blake3::keyed_hash(key.subkey(KeyPurpose::FailedName), name.as_bytes());

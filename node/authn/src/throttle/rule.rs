@@ -1,4 +1,4 @@
-//! Computes when a sign-in is refused without a check of the password. Pure arithmetic, without clock or network.
+//! Computes the exponential backoff after failed attempts.
 
 use castor_proto::ids::WallMs;
 use castor_replication::engine::FailureTally;
@@ -6,16 +6,15 @@ use castor_replication::engine::FailureTally;
 /// The limits for one kind of counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BackoffRule {
-    /// Number of failures in the window that brings the first pause.
+    /// The number of failures in the window that triggers the first delay.
     pub(super) threshold: u64,
-    /// The first pause, in milliseconds; each further failure doubles it.
+    /// Each further failure doubles the delay.
     pub(super) initial_delay_ms: u64,
-    /// Longest pause, in milliseconds.
     pub(super) max_delay_ms: u64,
 }
 
 impl BackoffRule {
-    /// When sign-ins are accepted again; `None` if they are not refused.
+    /// Returns when attempts are allowed again, or `None` if they are not blocked.
     pub(super) fn blocked_until(&self, tally: &FailureTally, now: WallMs) -> Option<WallMs> {
         let excess = tally.failures.checked_sub(self.threshold)?;
         let factor = u32::try_from(excess)
@@ -23,7 +22,7 @@ impl BackoffRule {
             .and_then(|excess| 1_u64.checked_shl(excess));
         let delay = factor.and_then(|factor| self.initial_delay_ms.checked_mul(factor));
         let delay = delay.unwrap_or(u64::MAX).min(self.max_delay_ms);
-        // The clock of a peer may be a little ahead, but nobody has to wait longer than the pause.
+        // A peer's clock may be slightly ahead, which must not extend the delay.
         let until = tally.last.min(now).saturating_add(delay);
         (until > now).then_some(until)
     }
