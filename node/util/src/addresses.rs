@@ -1,7 +1,7 @@
-//! Connects to a name that has several addresses, so that a silent one does not use up the time of the others.
+//! Connects to a host with several addresses, using Happy Eyeballs (RFC 8305).
 //!
-//! Each address gets a short time alone. Then the next one is tried as well, while the earlier ones may still answer
-//! (RFC 8305). The first connection counts.
+//! Attempts start at short intervals and run concurrently, so that an unresponsive address does not
+//! use up the whole timeout. The first connection wins.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,25 +13,25 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// Longest time that an address is tried alone.
+/// The longest wait before the next attempt starts.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Most addresses of one name that are tried.
 const MAX_ADDRESSES: usize = 8;
 
-/// Connects to the first address of a host that answers. The caller limits the time to `limit`.
+/// Connects to the first address of a host that responds. `limit` only spaces the attempts; the
+/// caller must enforce it.
 ///
 /// # Errors
-/// The host has no address, or all of them refuse: the first refusal.
+/// Returns the first error if the name does not resolve or all attempts fail.
 pub async fn connect(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
     let resolved: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
     race(&resolved, limit, TcpStream::connect).await
 }
 
-/// Does the same with an operation of the caller's own, which may include more than the connection. The operations that
-/// are not needed are dropped.
+/// Like `connect`, with a custom operation that may do more than connect. The losing attempts are
+/// dropped.
 ///
 /// # Errors
-/// There is no address, or the operation failed at all of them: the first failure.
+/// Returns the first error if there is no address or all attempts fail.
 pub async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     addresses: &[SocketAddr],
     limit: Duration,
@@ -52,7 +52,8 @@ pub async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
             }
             None => {}
         }
-        // Ends with the first success, and with each failure, which is the turn of the next address.
+        // Resolves at the first success, and at each failure so that the next attempt starts
+        // immediately.
         let progress = poll_fn(|context| {
             let mut outcome = Poll::Pending;
             attempts.retain_mut(|attempt| match attempt.as_mut().poll(context) {
@@ -81,7 +82,7 @@ pub async fn race<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     }
 }
 
-/// IPv6 and IPv4 take turns, because one of them may not work at all from here.
+/// Alternates IPv6 and IPv4, because one family may be entirely unreachable.
 fn interleave_families(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
     let preferred = addresses.first().map(SocketAddr::is_ipv6);
     let is_preferred = |address: &&SocketAddr| Some(address.is_ipv6()) == preferred;
@@ -114,7 +115,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unresponsive_address_delays_others_only_briefly() {
         let resolved = addresses(&["[::1]:1", "[::2]:2", "1.0.0.1:3", "1.0.0.2:4"]);
-        // Of four addresses, one answers, another refuses, and the others are silent.
+        // One address accepts, one refuses, and two never respond.
         let operation = async |address: SocketAddr| match address.port() {
             4 => Ok(address),
             3 => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),

@@ -12,24 +12,24 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 pub struct Clock(Option<Arc<AtomicU64>>);
 
 impl Clock {
-    /// The system's clock.
+    /// Returns the system clock.
     pub fn system() -> Self {
         Self(None)
     }
 
-    /// A clock that stands at `wall_ms` until it is set.
+    /// Creates a clock that stays at `wall_ms` until it is set.
     pub fn manual(wall_ms: u64) -> Self {
         Self(Some(Arc::new(AtomicU64::new(wall_ms))))
     }
 
-    /// Sets a manual clock; the system's clock stays as it is.
+    /// Sets a manual clock. Has no effect on the system clock.
     pub fn set(&self, wall_ms: u64) {
         if let Some(manual) = &self.0 {
             manual.store(wall_ms, Ordering::SeqCst);
         }
     }
 
-    /// Milliseconds since the Unix epoch; 0 before it.
+    /// Returns the milliseconds since the Unix epoch, or 0 for an earlier time.
     #[expect(
         clippy::disallowed_methods,
         reason = "this file is where the clock is read"
@@ -45,18 +45,18 @@ impl Clock {
         }
     }
 
-    /// The same time, for printing.
+    /// Returns the current time as a timestamp.
     pub fn timestamp(&self) -> jiff::Timestamp {
         timestamp(self.wall_ms())
     }
 }
 
-/// `wall_ms` as text, always with three digits after the second, so that lists are aligned.
+/// Formats a time with exactly three fractional digits, so that columns align.
 pub fn format_timestamp(wall_ms: u64) -> String {
     format!("{:.3}", timestamp(wall_ms))
 }
 
-/// `wall_ms` for printing; the epoch if it is out of range.
+/// Converts milliseconds to a timestamp. A value out of range becomes the epoch.
 pub fn timestamp(wall_ms: u64) -> jiff::Timestamp {
     i64::try_from(wall_ms)
         .ok()
@@ -64,7 +64,7 @@ pub fn timestamp(wall_ms: u64) -> jiff::Timestamp {
         .unwrap_or_default()
 }
 
-/// The monotonic clock, for measuring how long something took.
+/// Reads the monotonic clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "this file is where the clock is read"
@@ -73,7 +73,7 @@ pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// The clock of the runtime's timers, which tests can pause.
+/// Reads the clock of Tokio's timers, which tests can pause.
 #[expect(
     clippy::disallowed_methods,
     reason = "this file is where the clock is read"
@@ -82,7 +82,7 @@ pub fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
 
-/// Processor time that this thread has used so far, in user and kernel.
+/// Returns the CPU time that this thread has used, in user and kernel mode.
 pub fn thread_cpu() -> Duration {
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::try_from(used).unwrap_or_default()
@@ -103,21 +103,21 @@ impl std::fmt::Debug for Rng {
 }
 
 impl Rng {
-    /// The random source of the system.
+    /// Returns the system's random source.
     pub fn system() -> Self {
         Self(None)
     }
 
-    /// The same bytes for the same seed; for tests.
+    /// Creates a deterministic source for tests.
     ///
-    /// *Security*: anyone who knows the seed knows every byte.
+    /// *Security*: anyone who knows the seed can predict every byte.
     pub fn seeded(seed: u64) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor test randomness");
         hasher.update(&seed.to_le_bytes());
         Self(Some(Arc::new(Mutex::new(hasher.finalize_xof()))))
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     #[expect(
         clippy::disallowed_methods,
         reason = "this file is where randomness is drawn"
@@ -136,7 +136,7 @@ impl Rng {
         }
     }
 
-    /// `N` random bytes.
+    /// Returns `N` random bytes.
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         self.fill(&mut bytes);

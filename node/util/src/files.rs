@@ -1,5 +1,4 @@
-//! Reads files up to a limit. Writes those that other programs rely on: completely or not at all, and private when they hold
-//! secrets.
+//! Bounded reads, and atomic writes with explicit permissions.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write as _};
@@ -13,10 +12,10 @@ pub const PRIVATE: u32 = 0o600;
 /// Mode of a file that everyone may read.
 pub const PUBLIC: u32 = 0o644;
 
-/// The bytes of a file. Of a larger one only the first, one more than `bytes_max`, so that the caller can say what is wrong.
+/// Reads at most `max_bytes + 1` bytes, so that the caller can detect and report an oversized file.
 ///
 /// # Errors
-/// The file cannot be read.
+/// Fails if the file cannot be read.
 pub fn read_up_to(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = File::open(path)?;
@@ -24,10 +23,10 @@ pub fn read_up_to(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The bytes of a file. A larger one is refused before it is read.
+/// Reads a file. An oversized one is rejected before it is read.
 ///
 /// # Errors
-/// The file cannot be read, or [`io::ErrorPageKind::FileTooLarge`].
+/// Any I/O error, or [`io::ErrorPageKind::FileTooLarge`].
 pub fn read_whole(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     if file.metadata()?.len() > max_bytes {
@@ -36,10 +35,10 @@ pub fn read_whole(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     read_stream(file, max_bytes)
 }
 
-/// The same for input whose length is not known in advance, such as a pipe.
+/// Reads input of unknown length, such as a pipe, up to a limit.
 ///
 /// # Errors
-/// As [`read_whole`].
+/// See [`read_whole`].
 pub fn read_stream(input: impl Read, max_bytes: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(max_bytes + 1).read_to_end(&mut bytes)?;
@@ -57,7 +56,7 @@ fn too_large(max_bytes: u64) -> io::Error {
     io::Error::new(io::ErrorKind::FileTooLarge, message)
 }
 
-/// Refuses when one of `paths` exists and `force` is not given, before anything is written.
+/// Fails if one of `paths` exists, unless `force` is set.
 pub fn ensure_absent(paths: &[&Path], force: bool) -> anyhow::Result<()> {
     for path in paths {
         if !force && path.symlink_metadata().is_ok() {
@@ -67,13 +66,13 @@ pub fn ensure_absent(paths: &[&Path], force: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes `bytes` to `path` with `mode`: first to a temporary file next to it, which is then
-/// renamed.
+/// Writes a file atomically, by renaming a temporary file in the same folder.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     write_for_group(path, bytes, mode, None)
 }
 
-/// As [`write`](fn@write). If there is a `group`, the file gets it, and exactly `mode`, whatever the umask is.
+/// Like [`write`](fn@write). With a `group`, the file gets that group and exactly `mode`,
+/// regardless of the umask.
 pub fn write_for_group(
     path: &Path,
     bytes: &[u8],
@@ -88,7 +87,7 @@ pub fn write_for_group(
     temp_name.push(name);
     temp_name.push(format!(".{}", std::process::id()));
     let temp_path = path.with_file_name(temp_name);
-    // A crash may have left it, and in a container every process has the same id.
+    // A crash may have left this file, because in a container every run has the same pid.
     let _ = std::fs::remove_file(&temp_path);
     let mut file = OpenOptions::new()
         .write(true)

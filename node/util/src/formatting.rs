@@ -1,13 +1,13 @@
-//! How numbers and bytes are written.
+//! Formats counts and bytes.
 
-/// A number and what it counts: `1 session`, `2 sessions`.
+/// Formats a count with its noun: `1 session`, `2 sessions`.
 pub fn pluralize(count: impl TryInto<u64>, singular: &str, plural: &str) -> String {
     // A number that is too large for `u64` needs the plural as well.
     let count = count.try_into().unwrap_or(u64::MAX);
     format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
-/// Bytes as hexadecimal digits.
+/// Formats bytes as lowercase hex.
 pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,10 +1,11 @@
-//! Helpers for all crates of the node. None of them depends on a setting, so a changed setting does not rebuild their users.
+//! Helpers for all crates of the node. They do not depend on the configuration crate, so changing a
+//! setting does not rebuild their users.
 //!
-//! - [`clock`]: the only code that reads the clocks and the random source
-//! - [`files`]: bounded reads and atomic writes; [`text`]: the encodings of text files
-//! - [`mass_removal`]: detects a truncated list
-//! - [`addresses`]: connects to a host name with several addresses
-//! - [`percent`], [`formatting`]: formatting
+//! - [`clock`] is the only code that reads the clocks and the random source.
+//! - [`files`] has bounded reads and atomic writes, and [`text`] decodes text files.
+//! - [`mass_removal`] detects truncated lists.
+//! - [`addresses`] connects to a host with several addresses.
+//! - [`percent`] and [`formatting`] format values.
 
 pub mod addresses;
 pub mod clock;

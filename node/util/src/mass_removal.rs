@@ -1,14 +1,15 @@
-//! Tells a list that was cut off from one that somebody has left.
+//! Distinguishes a truncated list from one with a few entries removed on purpose.
 
 use std::time::Duration;
 
-/// Entries that go within this time count as gone at once.
+/// Removals within this period are counted together.
 pub const REMOVAL_WINDOW: Duration = Duration::from_secs(30);
-/// Percentage of the entries of a list that may be gone at once. [`ALWAYS_PLAUSIBLE`] always may.
+/// The share of a list that may vanish at once. Up to [`ALWAYS_PLAUSIBLE`] entries always may.
 const MAX_REMOVED_PERCENT: usize = 20;
 const ALWAYS_PLAUSIBLE: usize = 5;
 
-/// Whether so many can have left a list of `of` entries since the last look. Otherwise the list itself has a problem.
+/// Returns whether `missing` of `total` entries were plausibly removed on purpose. If not, the list
+/// is probably damaged.
 pub fn is_plausible_removal(missing: usize, total: usize) -> bool {
     missing <= ALWAYS_PLAUSIBLE || missing * 100 <= total * MAX_REMOVED_PERCENT
 }

@@ -1,37 +1,37 @@
-//! Decodes text files in the encodings in which editors and other programs save them.
+//! Decodes text files that editors have saved as UTF-8 or UTF-16.
 //!
-//! Promises: a byte-order mark, or the zero bytes of UTF-16, decide the encoding; any other file that is not
-//! UTF-8 is refused, with the line. Not here: guessing a code page.
+//! The encoding is detected from a byte-order mark, or from the zero bytes of UTF-16. Anything else
+//! must be valid UTF-8. Code pages are never guessed.
 
 use std::borrow::Cow;
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
-/// Why a file cannot be read as text; each message says what to do.
+/// Why a file cannot be decoded as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextDecodeError {
-    /// A byte that is not UTF-8; its code page cannot be known.
+    /// The file has an invalid UTF-8 sequence, probably from a legacy code page.
     #[error("line {line} is not UTF-8: save the file as UTF-8")]
     NotUtf8 {
         /// The line, counted from 1.
         line: usize,
     },
-    /// UTF-32.
+    /// The file is UTF-32.
     #[error("it is UTF-32: save the file as UTF-8")]
     Utf32,
-    /// The file begins as UTF-16 but does not continue so.
+    /// The file starts as UTF-16, but is malformed.
     #[error("it is truncated or damaged UTF-16: save the file as UTF-8")]
     InvalidUtf16,
-    /// Zero bytes, which text never has.
+    /// The file contains NUL bytes.
     #[error("it contains NUL bytes, so it is not a text file")]
     Binary,
 }
 
-/// The text of a file, without a byte-order mark, and with line ends that every reader understands.
+/// Decodes a file, strips its byte-order mark, and converts CR-only line ends.
 ///
 /// # Errors
 ///
-/// [`TextDecodeError`].
+/// See [`TextDecodeError`].
 pub fn decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
     let text = detect_and_decode(bytes)?;
     // Files from old Macintoshes end each line with a carriage return alone.
@@ -48,7 +48,7 @@ fn detect_and_decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextDecodeError::Utf32),
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, UTF_16LE),
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, UTF_16BE),
-        // UTF-16 without a mark: the file begins with a letter, a bracket or a comment.
+        // UTF-16 without a byte-order mark, recognized by an ASCII first character.
         [1..0x80, 0, next, ..] if *next != 0 => decode_utf16(bytes, UTF_16LE),
         [0, 1..0x80, 0, ..] => decode_utf16(bytes, UTF_16BE),
         [0xef, 0xbb, 0xbf, rest @ ..] => decode_utf8(rest),
@@ -56,7 +56,8 @@ fn detect_and_decode(bytes: &[u8]) -> Result<String, TextDecodeError> {
     }
 }
 
-/// A hint for messages about a line that only looks correct.
+/// Returns a suffix for an error message if a line has invisible or look-alike characters, or else
+/// an empty string.
 pub fn look_alike_hint(line: &str) -> &'static str {
     let hint = |c: char| match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("; it has a no-break space: type a plain one"),
@@ -71,8 +72,8 @@ pub fn look_alike_hint(line: &str) -> &'static str {
     line.chars().find_map(hint).unwrap_or_default()
 }
 
-/// The first character of a value that an editor does not show: a blank at either end, other white space, or a control or format
-/// character.
+/// Finds a character that an editor does not show: a leading or trailing space, other whitespace,
+/// or a control or format character.
 pub fn find_invisible(value: &str) -> Option<char> {
     if value.starts_with(' ') || value.ends_with(' ') {
         return Some(' ');
