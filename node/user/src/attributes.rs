@@ -22,11 +22,11 @@ pub struct SourceAttributes(Attributes);
 pub struct UserAttributes {
     pub(crate) present: Attributes,
     pub(crate) unknown: Vec<UnknownAttribute>,
-    /// The present and unknown attributes that are not the account's.
+    /// The origins of the present and unknown attributes that do not come from the account.
     pub(crate) origins: Vec<(String, AttributeOrigin)>,
 }
 
-/// Who has asserted an attribute.
+/// The party that asserted an attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttributeOrigin {
     /// The account source, or an attribute source.
@@ -37,7 +37,7 @@ pub enum AttributeOrigin {
     Hook,
 }
 
-/// An attribute of which a session may lack values.
+/// An attribute whose values may be missing from a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownAttribute {
     /// The name, [`Self::ALL`] or [`Self::ABSENT`].
@@ -60,7 +60,7 @@ pub enum UnknownCause {
          are assigned to Castor"
     )]
     Withheld,
-    /// An optional source did not answer.
+    /// An optional source was unavailable.
     #[error("its source did not answer")]
     SourceDown,
     /// The source has more values than Castor reads.
@@ -74,7 +74,7 @@ impl UnknownAttribute {
     /// Stands for every attribute that the user does not have.
     pub const ABSENT: &'static str = "?";
 
-    /// An attribute for which no condition was evaluated.
+    /// Creates an entry without any evaluated conditions.
     pub fn new(name: &str, cause: UnknownCause) -> Self {
         Self {
             name: name.to_owned(),
@@ -156,12 +156,12 @@ impl UserAttributes {
         self.unknown.extend(unknown);
     }
 
-    /// All attributes of which values may be missing.
+    /// Returns all attributes whose values may be missing.
     pub fn unknown(&self) -> &[UnknownAttribute] {
         &self.unknown
     }
 
-    /// Why values of this attribute may be missing; `None` if the session has them all.
+    /// Returns why values of this attribute may be missing, or `None` if it is complete.
     pub fn find_unknown(&self, name: &str) -> Option<&UnknownAttribute> {
         let covers = |unknown: &&UnknownAttribute| match unknown.name.as_str() {
             UnknownAttribute::ALL => true,
@@ -174,19 +174,19 @@ impl UserAttributes {
             .max_by_key(|unknown| unknown.results.len())
     }
 
-    /// Whether an optional source did not answer.
+    /// Returns whether an optional source was unavailable.
     pub fn has_source_outage(&self) -> bool {
         self.unknown
             .iter()
             .any(|unknown| unknown.cause == UnknownCause::SourceDown)
     }
 
-    /// The origin of the attribute with exactly this name.
+    /// Returns the origin of the attribute with exactly this name.
     pub fn origin(&self, name: &str) -> AttributeOrigin {
         find_origin(&self.origins, name)
     }
 
-    /// Whether an attribute may have this origin.
+    /// Returns whether any attribute may have this origin.
     pub fn has_origin(&self, origin: AttributeOrigin) -> bool {
         origin == AttributeOrigin::Account || self.origins.iter().any(|(_, other)| *other == origin)
     }
@@ -223,7 +223,7 @@ pub fn normalize(mut attributes: Attributes) -> Attributes {
     attributes
 }
 
-/// The values of an attribute.
+/// Returns the values of an attribute.
 pub fn get<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a [String]> {
     attributes
         .iter()
@@ -231,7 +231,7 @@ pub fn get<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a [String]> 
         .map(|(_, values)| values.as_slice())
 }
 
-/// Sets an attribute; an existing one keeps its place.
+/// Sets an attribute. An existing one keeps its position.
 pub fn set(attributes: &mut Attributes, name: String, values: Vec<String>) {
     let existing = attributes
         .iter_mut()

@@ -67,7 +67,8 @@ impl From<Account> for User {
 }
 
 impl User {
-    /// Whether two logins are of the same account: the names are equal, and the account ids do not contradict that.
+    /// Returns whether two logins are for the same account: the names are equal, and the account
+    /// ids do not conflict.
     pub fn is_same_account(&self, other: &Self) -> bool {
         self.name == other.name
             && other
@@ -77,7 +78,7 @@ impl User {
                 .is_none_or(|id| !self.login.account_id.conflicts_with(id))
     }
 
-    /// The user without the attributes of one origin.
+    /// Returns the user without the attributes from one origin.
     pub fn without_origin(&self, origin: AttributeOrigin) -> Cow<'_, Self> {
         let mut user = Cow::Borrowed(self);
         if self.attributes.has_origin(origin) {
@@ -86,7 +87,8 @@ impl User {
         user
     }
 
-    /// What a release policy can select from: the attributes, and the login facts that services may receive.
+    /// Returns the input for release policies: the attributes, and the login facts that services
+    /// may receive.
     pub fn releasable_attributes(&self) -> Cow<'_, [Attribute]> {
         let mut merged = Cow::Borrowed(&*self.attributes);
         for (name, values) in self.login.to_attributes() {
@@ -95,7 +97,8 @@ impl User {
         merged
     }
 
-    /// The list in which a rule looks for `name`. Rules can test login facts under their stored names.
+    /// Returns the list in which a rule looks up `name`. Rules can test login facts under their
+    /// stored names.
     pub fn attributes_for_rule(&self, name: &str) -> Cow<'_, [Attribute]> {
         if codec::is_login_fact(name, &self.login) {
             Cow::Owned(codec::encode_facts(self))
@@ -115,7 +118,7 @@ impl User {
 }
 
 impl SessionData {
-    /// When the user authenticated; `None` if the IdP did not say.
+    /// Returns when the user authenticated, or `None` if the external IdP did not report it.
     pub fn authentication_time(&self) -> Option<TicketTime> {
         let upstream = self.principal.login.upstream();
         upstream

@@ -22,7 +22,7 @@ pub struct LoginFacts {
     /// The [alias](Self::family_alias) of the session that this one has replaced.
     pub family: Option<String>,
     pub(crate) factor_ids: Vec<String>,
-    /// A trusted browser or a bypass code took the place of the factor.
+    /// Whether a trusted browser or a bypass code replaced the factor.
     pub(crate) is_factor_substituted: bool,
     pub(crate) factor_time: Option<TicketTime>,
     pub(crate) bypass_code_expiry: Option<WallMs>,
@@ -53,7 +53,7 @@ pub enum LoginMethod {
     Password,
     /// A passkey.
     Passkey {
-        /// Whether it is too old to satisfy a demand for MFA.
+        /// Whether it is too old to satisfy an MFA requirement.
         is_expired: bool,
     },
     /// A login at an IdP.
@@ -65,15 +65,15 @@ pub enum LoginMethod {
 pub struct UpstreamLogin {
     /// The name of the IdP.
     pub provider: String,
-    /// The date of the authentication, if the IdP has sent it.
+    /// The time of the authentication, if the IdP sent it.
     pub authenticated_at: Option<WallMs>,
-    /// Whether the user authenticated for this very login.
+    /// Whether the user authenticated specifically for this login.
     pub is_fresh: bool,
     /// Whether the user has a local account.
     pub has_account: bool,
     /// Whether the IdP verified a second factor. That does not prove who owns the factors registered here.
     pub has_factor: bool,
-    /// What the IdP needs for a logout, sealed.
+    /// The sealed data for a logout at the IdP.
     pub logout_state: String,
     /// The names by which the IdP can end the session.
     pub aliases: Vec<String>,
@@ -88,12 +88,12 @@ pub enum FactorProof {
     TrustedBrowser,
     /// A bypass code of the help desk replaced it.
     BypassCode {
-        /// The date at which the code expires.
+        /// When the code expires.
         expires_at: WallMs,
     },
 }
 
-/// What a verdict of the login hook applies to.
+/// The scope of a decision by the login hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookScope {
     /// The whole session.
@@ -103,12 +103,12 @@ pub enum HookScope {
 }
 
 impl AccountId {
-    /// The id of an account in a source.
+    /// Creates the id of an account in a source.
     pub fn new(source: &str, value: &str) -> Self {
         Self::Known(format!("{source}:{value}"))
     }
 
-    /// The id, if it is known.
+    /// Returns the id, if it is known.
     pub fn id(&self) -> Option<&str> {
         match self {
             Self::Known(id) => Some(id),
@@ -116,7 +116,7 @@ impl AccountId {
         }
     }
 
-    /// Whether this is certainly the stored id, which is empty for a source without ids.
+    /// Returns whether this is known to equal a stored id, which is empty for a source without ids.
     pub fn matches(&self, stored: &str) -> bool {
         match self {
             Self::Known(id) => id == stored,
@@ -125,7 +125,8 @@ impl AccountId {
         }
     }
 
-    /// Whether `other` is certainly another account. Ids of different sources prove nothing, because accounts move.
+    /// Returns whether `other` is known to be a different account. Ids from different sources never
+    /// conflict, because accounts can move.
     pub fn conflicts_with(&self, other: &str) -> bool {
         self.id()
             .is_some_and(|id| id != other && id.split(':').next() == other.split(':').next())
@@ -133,7 +134,7 @@ impl AccountId {
 }
 
 impl LoginMethod {
-    /// A login at this IdP about which nothing else is known, for trials of rules.
+    /// Creates a login at an IdP without further details, for dry runs of rules.
     pub fn from_idp_name(provider: &str) -> Self {
         Self::Upstream(Box::new(UpstreamLogin {
             provider: provider.to_owned(),
@@ -143,7 +144,7 @@ impl LoginMethod {
 }
 
 impl LoginFacts {
-    /// The details of a login at an IdP.
+    /// Returns the details of a login at an external IdP.
     pub fn upstream(&self) -> Option<&UpstreamLogin> {
         match &self.method {
             LoginMethod::Upstream(login) => Some(login),
@@ -151,27 +152,27 @@ impl LoginFacts {
         }
     }
 
-    /// The name of that IdP.
+    /// Returns the name of the external IdP.
     pub fn provider(&self) -> Option<&str> {
         self.upstream().map(|login| login.provider.as_str())
     }
 
-    /// Whether the first factor was a passkey.
+    /// Returns whether the first factor was a passkey.
     pub fn is_passkey(&self) -> bool {
         matches!(self.method, LoginMethod::Passkey { .. })
     }
 
-    /// Whether it was a passkey that still satisfies a demand for MFA.
+    /// Returns whether the login used a passkey that still satisfies an MFA requirement.
     pub fn has_current_passkey(&self) -> bool {
         matches!(self.method, LoginMethod::Passkey { is_expired: false })
     }
 
-    /// The ids of the second factor. Duo may have two.
+    /// Returns the ids of the second factor. Duo may have two.
     pub fn factor_ids(&self) -> &[String] {
         &self.factor_ids
     }
 
-    /// How the second factor was verified, if there is one.
+    /// Returns how the second factor was verified, if there is one.
     pub fn factor_proof(&self) -> Option<FactorProof> {
         self.factor_ids.first()?;
         Some(match self.bypass_code_expiry {
@@ -181,28 +182,28 @@ impl LoginFacts {
         })
     }
 
-    /// Whether the user presented a second factor or a bypass code at this login.
+    /// Returns whether the user presented a second factor or a bypass code at this login.
     pub fn has_verified_factor(&self) -> bool {
         self.factor_proof()
             .is_some_and(|proof| proof != FactorProof::TrustedBrowser)
     }
 
-    /// Whether that happened at Castor, and not at an IdP.
+    /// Returns whether Castor, rather than an IdP, verified a second factor at this login.
     pub fn has_local_factor(&self) -> bool {
         self.has_verified_factor() && !self.upstream().is_some_and(|login| login.has_factor)
     }
 
-    /// Whether there is anything that [`Self::clear_factor`] would remove.
+    /// Returns whether there is anything that [`Self::clear_factor`] would remove.
     pub fn has_factor_or_waiver(&self) -> bool {
         !self.factor_ids.is_empty() || !self.duo_waivers.is_empty()
     }
 
-    /// When the factor was verified, if that was before the session began.
+    /// Returns when the factor was verified, if that was before the session began.
     pub fn factor_time(&self) -> Option<TicketTime> {
         self.factor_time
     }
 
-    /// The date at which the bypass code of this login expires.
+    /// Returns when the bypass code of this login expires.
     pub fn bypass_code_expiry(&self) -> Option<WallMs> {
         self.bypass_code_expiry
     }
@@ -241,17 +242,18 @@ impl LoginFacts {
         self.factor_time = None;
     }
 
-    /// The services that admitted the user while Duo was down, and when. A waiver is no factor.
+    /// Returns the services that allowed access while Duo was down, each with the time. A waiver is
+    /// not a factor.
     pub fn duo_waivers(&self) -> impl Iterator<Item = (i64, TicketTime)> {
         self.duo_waivers.iter().copied()
     }
 
-    /// Whether this service is among them.
+    /// Returns whether this service has a Duo waiver.
     pub fn has_duo_waiver(&self, service: i64) -> bool {
         self.duo_waivers().any(|(id, _)| id == service)
     }
 
-    /// Records that a service admits the user now because Duo is down.
+    /// Records that a service allowed access because Duo is down.
     pub fn add_duo_waiver(&mut self, service: i64, now: TicketTime) {
         let others = self.duo_waivers().filter(|(id, _)| *id != service);
         let waivers = std::iter::once((service, now))
@@ -268,19 +270,20 @@ impl LoginFacts {
         self.duo_waivers.retain(|(_, time)| *time >= before);
     }
 
-    /// Whether the login hook has allowed this.
+    /// Returns whether the login hook has approved this scope.
     pub fn has_passed_hook(&self, scope: HookScope) -> bool {
         self.hook_passed.contains(&scope)
     }
 
-    /// Whether the login hook requires a second factor for the whole session, or for this service.
+    /// Returns whether the login hook requires a second factor for the whole session, or for this
+    /// service.
     pub fn is_mfa_required_by_hook(&self, service: Option<i64>) -> bool {
         self.hook_requires_mfa.iter().any(|scope| {
             *scope == HookScope::Login || Some(*scope) == service.map(HookScope::Service)
         })
     }
 
-    /// Records that the login hook has allowed something. An earlier demand for MFA stays.
+    /// Records an approval by the login hook. An earlier MFA requirement stays in effect.
     pub fn set_hook_passed(&mut self, scope: HookScope, requires_mfa: bool) {
         if !self.has_passed_hook(scope) {
             self.hook_passed.push(scope);
@@ -290,14 +293,15 @@ impl LoginFacts {
         }
     }
 
-    /// The alias that all successors of this session have. `key` is the session's own key.
+    /// Returns the alias that all successors of this session share. `key` is the session's own key.
     pub fn family_alias(&self, key: TicketKey) -> String {
         self.family
             .clone()
             .unwrap_or_else(|| codec::encode_family(key))
     }
 
-    /// The facts that services receive as authentication attributes, under the names of Apereo CAS.
+    /// Returns the facts that services receive as authentication attributes, named as in Apereo
+    /// CAS.
     pub fn to_attributes(&self) -> Attributes {
         let mut attributes = codec::encode_mfa_attributes(self);
         if let Some(login) = self.upstream() {
@@ -311,7 +315,7 @@ impl UpstreamLogin {
     /// The name of the authentication handler for such logins in Apereo CAS.
     pub const HANDLER: &'static str = "DelegatedClientAuthenticationHandler";
 
-    /// The authentication attributes that describe a login at an IdP.
+    /// Returns the authentication attributes that describe this login.
     pub fn to_attributes(&self) -> Attributes {
         codec::encode_upstream_attributes(self)
     }

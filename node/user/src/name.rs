@@ -61,12 +61,12 @@ impl UserName {
         Self(name.into())
     }
 
-    /// The name as text, for output and for queries.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The key of the user's stored documents.
+    /// Returns the key of the user's stored documents.
     pub fn key(&self) -> UserKey {
         UserKey::new(&self.0)
     }
@@ -98,17 +98,17 @@ impl TypedName {
         validate(&self.0)
     }
 
-    /// Whether nothing was typed.
+    /// Returns whether the name is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The name as text, for forms and for queries.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The key under which to search stored documents.
+    /// Returns the key under which to search stored documents.
     pub fn key(&self) -> UserKey {
         UserKey::new(&self.0)
     }
@@ -134,12 +134,12 @@ impl UserKey {
         Self(to_nfc(&lower).into_owned())
     }
 
-    /// The key as text.
+    /// Returns the key as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The key as input to a hash.
+    /// Returns the key as bytes, for hashing.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -160,13 +160,13 @@ pub fn to_nfc(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// The name for which services and roles may take a stored name: trimmed, and in NFC. If it differs from the stored name, it
-/// may belong to another user.
+/// Trims a stored name and converts it to NFC, as services and roles may do. If the result differs
+/// from the stored name, it may belong to another user.
 pub fn normalize_name(name: &str) -> Cow<'_, str> {
     to_nfc(name.trim())
 }
 
-/// Whether a name begins or ends with white space, so that it cannot be typed.
+/// Returns whether a name begins or ends with white space. Such a name cannot be entered at login.
 pub fn has_padding(name: &str) -> bool {
     name.trim() != name
 }
@@ -176,17 +176,18 @@ pub fn to_lower_case(name: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// Whether two names differ at most in their Unicode normalization form.
+/// Returns whether two names differ at most in their Unicode normalization form.
 pub fn is_equivalent(a: &str, b: &str) -> bool {
     a == b || to_nfc(a) == to_nfc(b)
 }
 
-/// The name as given, in NFC and in NFD, for a search in an exact index.
+/// Returns the name as given, in NFC and in NFD, for searching an exact index.
 pub fn unicode_forms(name: &str) -> BTreeSet<String> {
     BTreeSet::from([name.to_owned(), name.nfc().collect(), name.nfd().collect()])
 }
 
-/// The name as the most tolerant directory compares it. An attacker gets no further guesses by varying the spelling.
+/// Reduces a name to the form that the most lenient directory compares, so that varying the
+/// spelling gives an attacker no further guesses.
 pub fn to_skeleton(name: &str) -> String {
     let is_ignored = |c: &char| {
         is_combining_mark(*c)

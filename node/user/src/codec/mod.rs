@@ -19,7 +19,7 @@ use crate::{
 };
 
 const FACTOR: &str = "authnContextClass";
-/// Also set for a bypass code, so that release 0.1 allows no change of factors.
+/// Also set for a bypass code, so that release 0.1 does not let the user change factors.
 const TRUSTED: &str = "isFromTrustedMultifactorAuthentication";
 const EXEMPT: &str = "bypassMultifactorAuthentication";
 const CREDENTIAL_TYPE: &str = "credentialType";
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for User {
     }
 }
 
-/// Whether an attribute name, in any spelling, is that of a login fact.
+/// Returns whether a name, in any spelling, is reserved for a login fact.
 pub fn is_reserved(name: &str) -> bool {
     if name.is_ascii() {
         is_reserved_ascii(name.trim())
@@ -101,7 +101,7 @@ pub fn is_reserved(name: &str) -> bool {
     }
 }
 
-/// Whether it is that of a login fact that no service receives.
+/// Returns whether a name is reserved for a login fact that no service receives.
 pub fn is_internal(name: &str) -> bool {
     let head = name.as_bytes().get(..PREFIX.len());
     head.is_some_and(|head| head.eq_ignore_ascii_case(PREFIX.as_bytes()))
@@ -260,7 +260,8 @@ fn decode_named(user: &mut User, name: &str, values: Vec<String>) {
                 aliases: Vec::new(),
             }));
         }
-        // It follows from the login method, or release 0.2 has accepted it from a source.
+        // Any other entry is derived from the login method, or is one that release 0.2 accepted
+        // from a source.
         _ => {}
     }
 }

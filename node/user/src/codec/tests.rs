@@ -1,4 +1,4 @@
-//! The stored form is that of release 0.2, and no attribute can become a login fact.
+//! Tests that the stored form matches release 0.2, and that no attribute can become a login fact.
 
 use super::*;
 use crate::{Account, FactorProof, attributes};
