@@ -1,7 +1,7 @@
-//! How fast a response with one signed assertion is written: `cargo bench -p castor-saml`.
+//! Benchmarks writing a response with one signed assertion: `cargo bench -p castor-saml`.
 //!
-//! It has 5.5 kB, as a typical one with a dozen attributes. The time is that of the processor, so that other programs on
-//! the machine do not count.
+//! The response has 5.5 kB, which is typical for a dozen attributes. The benchmark measures CPU
+//! time, so other processes do not affect it.
 
 #![allow(clippy::unwrap_used)]
 
@@ -56,7 +56,6 @@ fn response() -> AuthnResponse {
     }
 }
 
-/// The time that this thread has used a processor.
 fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
 }

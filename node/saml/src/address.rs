@@ -1,8 +1,8 @@
-//! Compares addresses as browsers do.
+//! Compares URLs as browsers do.
 
 use castor_url::Url;
 
-/// Whether two URLs lead to the same place: upper and lower case do not matter in the host, nor does the usual port.
+/// Returns whether two URLs are equivalent, ignoring the case of the host and a default port.
 ///
 /// Paths must be equal. A URL with a user name equals only itself.
 #[must_use]
@@ -10,7 +10,7 @@ pub fn is_same_url(a: &str, b: &str) -> bool {
     a == b || normalize(a).is_some_and(|a| normalize(b) == Some(a))
 }
 
-/// The origin of a web URL, and what follows the first slash.
+/// Returns the origin of a web URL, and the part after the first slash.
 fn normalize(url: &str) -> Option<(String, &str)> {
     let url = Url::parse_web(url.trim()).filter(|url| url.user_info().is_none())?;
     Some((

@@ -1,7 +1,8 @@
-//! Decrypts an assertion or a name that an identity provider has encrypted for us.
+//! Decrypts assertions and name identifiers from an IdP.
 //!
-//! Promises: all failures look the same, and one message costs few RSA operations. Does not: RSA 1.5, whose failures
-//! give away the key of a message, or RSA-OAEP with two different hashes, which the cryptographic library lacks.
+//! All failures are indistinguishable, and the number of RSA operations per message is limited. RSA
+//! 1.5 is not supported, because its failures reveal the message key. Neither is RSA-OAEP with two
+//! different hashes, which the cryptographic library lacks.
 
 use aws_lc_rs::aead::{
     self, AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
@@ -21,10 +22,11 @@ use crate::keys::{Certificate, SamlCredential};
 use crate::namespace::{ASSERTION, ENCRYPTION, SIGNATURE};
 use crate::xml::{Element, XmlLimits, parse_fragment};
 
-/// Most RSA operations for one message. Anybody can send one, and each operation costs as much as a signature.
+/// The limit per message. Anyone can send a message, and each operation costs as much as a
+/// signature.
 const MAX_RSA_OPERATIONS: usize = 8;
 
-/// The preferred one first.
+/// In order of preference.
 const CIPHERS: [(&str, CipherMode); 6] = [
     (
         "http://www.w3.org/2009/xmlenc11#aes128-gcm",
@@ -52,16 +54,16 @@ const CIPHERS: [(&str, CipherMode); 6] = [
     ),
 ];
 
-/// The first one leaves a sender the least to choose.
+/// The first is preferred, because it leaves the sender the fewest options.
 const KEY_TRANSPORTS: [&str; 2] = [
     "http://www.w3.org/2001/04/xmlenc#rsa-oaep-mgf1p",
     "http://www.w3.org/2009/xmlenc11#rsa-oaep",
 ];
 
-/// Whether AES-CBC counts.
+/// Whether AES-CBC is accepted.
 ///
-/// *Security*: CBC does not notice changes, so whoever may send changed texts learns the plain one from the answers.
-/// Accept it only below a signature that was verified.
+/// *Security*: CBC is not authenticated, so an attacker who can submit modified ciphertexts can
+/// recover the plaintext from the responses. Allow it only under a verified signature.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CbcPolicy {
     Deny,
@@ -82,7 +84,8 @@ impl<'a> Decrypter<'a> {
         }
     }
 
-    /// The element called `name` in an `EncryptedAssertion` or `EncryptedID`. `None` for every failure.
+    /// Decrypts an `EncryptedAssertion` or `EncryptedID`, which must contain an element called
+    /// `name`. Returns `None` on any failure.
     pub(crate) fn decrypt(
         &mut self,
         encrypted: &Element,
@@ -107,7 +110,7 @@ impl<'a> Decrypter<'a> {
         element.is(ASSERTION, name).then_some(element)
     }
 
-    /// The key in an `EncryptedKey`, if it is for us.
+    /// Decrypts an `EncryptedKey` with one of our keys.
     fn decrypt_key(&mut self, encrypted: &Element) -> Option<Zeroizing<Vec<u8>>> {
         let method = encrypted
             .required_child(ENCRYPTION, "EncryptionMethod")
@@ -120,7 +123,7 @@ impl<'a> Decrypter<'a> {
         let value = cipher_value(encrypted)?;
         let recipients = recipient_certificates(encrypted);
         for key in self.keys.iter().filter(|key| key.can_decrypt()) {
-            // A renewed certificate can have the same key.
+            // Compare keys, because a renewed certificate can have the same key.
             let is_ours =
                 |recipient: &Certificate| recipient.public_key() == key.certificate().public_key();
             if !recipients.is_empty() && !recipients.iter().any(is_ours) {
@@ -138,7 +141,8 @@ impl<'a> Decrypter<'a> {
     }
 }
 
-/// The algorithms that senders may use, for our metadata. CBC is not among them, because it counts only in a signed response.
+/// Returns the algorithms to list in our metadata. CBC is omitted, because it is accepted only in a
+/// signed response.
 pub(crate) fn advertised_algorithms() -> Vec<&'static str> {
     let ciphers = CIPHERS
         .into_iter()
@@ -154,7 +158,7 @@ enum CipherMode {
 }
 
 impl CipherMode {
-    /// `content` begins with the initial value.
+    /// `content` begins with the IV.
     fn decrypt<'a>(self, key: &[u8], content: &'a mut [u8]) -> Option<&'a [u8]> {
         let plaintext = match self {
             Self::Gcm(algorithm) => {
@@ -165,7 +169,7 @@ impl CipherMode {
             Self::Cbc(algorithm) => {
                 let (iv, rest) = content.split_first_chunk_mut::<16>()?;
                 let key = UnboundCipherKey::new(algorithm, key).ok()?;
-                // Only the last byte of the padding has a meaning in XML.
+                // XML Encryption defines only the last byte of the padding.
                 let key = PaddedBlockDecryptingKey::cbc_iso10126(key).ok()?;
                 key.decrypt(rest, DecryptionContext::Iv128((*iv).into()))
             }
@@ -174,8 +178,8 @@ impl CipherMode {
     }
 }
 
-/// The form of RSA-OAEP that an `EncryptionMethod` names. The digest decides: a key with another hash in its mask fails
-/// like a wrong key.
+/// Returns the RSA-OAEP variant of an `EncryptionMethod`. Only the digest is considered, so a
+/// different hash in the mask function fails like a wrong key.
 fn oaep_algorithm(method: &Element) -> Option<&'static OaepAlgorithm> {
     if !KEY_TRANSPORTS.contains(&method.attribute("Algorithm")?) {
         return None;
@@ -193,7 +197,7 @@ fn oaep_algorithm(method: &Element) -> Option<&'static OaepAlgorithm> {
     }
 }
 
-/// The certificates for which an `EncryptedKey` says that it was made. Many say nothing.
+/// Returns the certificates that an `EncryptedKey` names as its recipients. Many name none.
 fn recipient_certificates(encrypted: &Element) -> Vec<Certificate> {
     let key_infos = encrypted.children(SIGNATURE, "KeyInfo");
     let data = key_infos.flat_map(|info| info.children(SIGNATURE, "X509Data"));

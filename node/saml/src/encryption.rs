@@ -1,6 +1,4 @@
-//! Encrypts an assertion for one service provider.
-//!
-//! What the metadata of the service lists decides how.
+//! Encrypts assertions for an SP, with algorithms that its metadata lists.
 
 use aws_lc_rs::aead::{AES_128_GCM, AES_256_GCM, Aad, Algorithm, RandomizedNonceKey};
 use aws_lc_rs::cipher::{
@@ -19,19 +17,19 @@ use crate::keys::{Certificate, KeyKind};
 use crate::namespace::{ASSERTION, ENCRYPTION, ENCRYPTION_11, SIGNATURE};
 use crate::xml::{CanonicalXml, XmlWriter};
 
-/// The cipher of the assertion. Its key is used once.
+/// The cipher for an assertion. Each assertion gets a new key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AssertionCipher {
     #[default]
     Aes128Gcm,
     Aes256Gcm,
-    /// Old products know nothing else. The signature inside shows changes.
+    /// For old products that support only CBC. The enclosed signature detects tampering.
     Aes128Cbc,
     Aes256Cbc,
 }
 
 impl AssertionCipher {
-    /// All of them, the preferred one first.
+    /// All ciphers, in order of preference.
     pub const ALL: [Self; 4] = [
         Self::Aes128Gcm,
         Self::Aes256Gcm,
@@ -39,7 +37,7 @@ impl AssertionCipher {
         Self::Aes256Cbc,
     ];
 
-    /// Its name in messages and metadata.
+    /// Returns the algorithm identifier for messages and metadata.
     pub fn uri(self) -> &'static str {
         match self {
             Self::Aes128Gcm => "http://www.w3.org/2009/xmlenc11#aes128-gcm",
@@ -56,7 +54,7 @@ impl AssertionCipher {
         }
     }
 
-    /// The initial value, and the encrypted text with what the cipher adds to it.
+    /// Returns the IV followed by the ciphertext, including the tag or padding.
     fn encrypt(self, key: &[u8], text: &str) -> Result<Vec<u8>, Unspecified> {
         let mut text = text.as_bytes().to_owned();
         let encrypt_gcm = |algorithm: &'static Algorithm, mut text: Vec<u8>| {
@@ -79,10 +77,11 @@ impl AssertionCipher {
     }
 }
 
-/// How the key of the assertion is encrypted: with RSA-OAEP.
+/// The RSA-OAEP variant that encrypts the content key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KeyTransport {
-    /// With SHA-1, the only form that all common products can decrypt. SHA-1 is no weakness here.
+    /// The only variant that all common products can decrypt. The weaknesses of SHA-1 do not affect
+    /// OAEP.
     Sha1,
     Sha256,
 }
@@ -105,7 +104,7 @@ impl KeyTransport {
     }
 }
 
-/// Who decrypts: the key of a service, and the algorithms that its metadata lists for it.
+/// An SP's encryption key, and the algorithms that its metadata lists for that key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncryptionRecipient {
     pub certificate: Certificate,
@@ -115,7 +114,7 @@ pub struct EncryptionRecipient {
 }
 
 impl From<Certificate> for EncryptionRecipient {
-    /// A service that says nothing about algorithms.
+    /// Creates a recipient that lists no algorithms.
     fn from(certificate: Certificate) -> Self {
         Self {
             certificate,
@@ -126,7 +125,7 @@ impl From<Certificate> for EncryptionRecipient {
 }
 
 impl EncryptionRecipient {
-    /// A service that lists algorithms, each with the digests that it names.
+    /// Creates a recipient from a list of algorithms, each with its digests.
     pub(crate) fn with_algorithms(certificate: Certificate, listed: &[(&str, Vec<&str>)]) -> Self {
         let is_listed = |uri: &str| listed.iter().any(|(listed, _)| *listed == uri);
         let is_cipher = |(uri, _): &(&str, _)| uri.ends_with("-cbc") || uri.ends_with("-gcm");
@@ -151,7 +150,8 @@ impl EncryptionRecipient {
         }
     }
 
-    /// The first of these ciphers that the service can decrypt. `None` if there is none, or no way to give it the key.
+    /// Returns the first of these ciphers that the SP supports. Returns `None` if there is no
+    /// common cipher or key transport.
     pub fn select_cipher(&self, preferred: &[AssertionCipher]) -> Option<AssertionCipher> {
         self.transport?;
         let listed = self.ciphers.as_deref();
@@ -231,7 +231,7 @@ fn write_cipher_data(value: &[u8], writer: &mut XmlWriter) {
     });
 }
 
-/// The encrypted key, and the encrypted text.
+/// Returns the encrypted content key and the encrypted assertion.
 fn encrypt_with_new_key(
     assertion: &CanonicalXml,
     (recipient, transport): (&Certificate, KeyTransport),

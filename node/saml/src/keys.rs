@@ -1,4 +1,4 @@
-//! Our own keys, and the certificates of the other side.
+//! Our private keys, and the certificates of other entities.
 
 use std::fmt;
 use std::ops::Range;
@@ -31,22 +31,23 @@ pub enum SamlKeyError {
     KeyMismatch,
 }
 
-/// A public key with its certificate. Metadata publishes it, so nothing here is checked against an authority.
+/// An X.509 certificate. It is trusted because metadata publishes it, and is not checked against a
+/// CA.
 ///
-/// Federations have thousands of them, so a clone shares the memory.
+/// Clones share their memory, because federations have thousands of certificates.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
     der: Arc<[u8]>,
-    /// Where the key is: PKCS#1 of an RSA key, the point of an EC key.
+    /// The position of the key in `der`: PKCS#1 for RSA, the point for EC.
     key: Range<usize>,
-    /// Where the same key is with its algorithm, as `SubjectPublicKeyInfo`.
+    /// The position of the `SubjectPublicKeyInfo` in `der`.
     spki: Range<usize>,
     kind: KeyKind,
     not_after: Timestamp,
 }
 
 impl Certificate {
-    /// Reads PEM text, or the bare base64 of metadata with any white space in it.
+    /// Parses PEM, or bare base64 with any white space, as in metadata.
     ///
     /// # Errors
     ///
@@ -64,12 +65,12 @@ impl Certificate {
         Self::from_der(&der)
     }
 
-    /// Reads the certificates of a PEM text, or one in bare base64. Files often have a whole chain, so a certificate after the
-    /// first is left out if its kind of key cannot verify signatures here.
+    /// Parses all certificates in a PEM text, or one in bare base64. Files often contain a whole
+    /// chain, so certificates after the first are skipped if their key type is unsupported.
     ///
     /// # Errors
     ///
-    /// One of them cannot be read, or the key of the first cannot be used.
+    /// Fails if a certificate is malformed, or the first has an unsupported key.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, SamlKeyError> {
         let chain = PemBundle::parse(text)
             .map_err(SamlKeyError::Pem)?
@@ -116,7 +117,7 @@ impl Certificate {
         self.kind
     }
 
-    /// The length of an RSA key.
+    /// Returns the key size, if the key is RSA.
     pub fn rsa_bits(&self) -> Option<usize> {
         let (_, parsed) = x509_parser::parse_x509_certificate(&self.der).ok()?;
         match parsed.public_key().parsed() {
@@ -125,22 +126,24 @@ impl Certificate {
         }
     }
 
-    /// The end of the certificate's validity. Nothing here refuses an older certificate: most metadata keeps them.
+    /// Returns the expiry time. This crate accepts expired certificates, because they are common in
+    /// metadata.
     pub fn not_after(&self) -> Timestamp {
         self.not_after
     }
 
-    /// SHA-256 over the certificate, in lower-case hexadecimal.
+    /// Returns the SHA-256 hash of the certificate, in lower-case hexadecimal.
     pub fn fingerprint(&self) -> String {
         to_hex(digest(&SHA256, &self.der).as_ref())
     }
 
-    /// SHA-1 over the public key (`SubjectPublicKeyInfo`), in lower-case hexadecimal, by which Apereo CAS names keys.
+    /// Returns the SHA-1 hash of the `SubjectPublicKeyInfo`, in lower-case hexadecimal. Apereo CAS
+    /// identifies keys by it.
     pub fn key_sha1(&self) -> String {
         to_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, self.spki()).as_ref())
     }
 
-    /// The certificate as metadata and signatures carry it.
+    /// Encodes the certificate for metadata and signatures.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.der)
     }
@@ -154,7 +157,7 @@ impl Certificate {
     }
 }
 
-/// Where a part is in the whole that it was read from.
+/// Returns the position of `part` within `whole`, from which it must be borrowed.
 fn subslice_range(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let range = start..start.checked_add(part.len())?;
@@ -189,11 +192,11 @@ pub struct SamlCredential {
 }
 
 impl SamlCredential {
-    /// Takes PEM text: the key as PKCS#8, or PKCS#1 for RSA.
+    /// Parses a key and its certificate. The key is PKCS#8, or PKCS#1 for RSA.
     ///
     /// # Errors
     ///
-    /// Keys and certificates that cannot be used, or that do not belong together.
+    /// Fails if either is unusable, or if they do not match.
     pub fn from_pem(key: &str, certificate: &str) -> Result<Self, SamlKeyError> {
         let certificate = Certificate::parse(certificate)?;
         let key = PrivateKey::from_pem(key)?;
@@ -207,7 +210,7 @@ impl SamlCredential {
         &self.certificate
     }
 
-    /// Whether others can encrypt for this key: only RSA keys decrypt.
+    /// Returns whether the key can decrypt, which only RSA keys can.
     pub fn can_decrypt(&self) -> bool {
         self.key.kind() == KeyKind::Rsa
     }

@@ -1,14 +1,15 @@
-//! What both sides of SAML 2 need of XML, signatures, encryption and bindings.
+//! SAML 2 messages, bindings, signatures and encryption, for both the IdP and the SP role.
 //!
-//! - [`binding`]: how the browser carries a message, from the query or the form to XML text and back
-//! - [`xml`]: reads a message into a bounded tree, makes it canonical, writes text that is canonical already
-//! - [`signature`]: signs and verifies an element or a query
-//! - [`message`]: requests and responses as structs
-//! - [`address`], [`encryption`], [`keys`], [`namespace`]: what they share
+//! - [`binding`]: encodes and decodes messages in queries and forms
+//! - [`xml`]: a bounded parser, canonicalization, and a writer whose output is canonical
+//! - [`signature`]: signs and verifies elements and queries
+//! - [`message`]: requests and responses
+//! - [`address`], [`encryption`], [`keys`], [`namespace`]: shared building blocks
 //!
-//! One parser reads what is verified and what is used, so both always see the same message. Nothing here opens a file or
-//! a connection or reads a clock, and no input from outside panics or takes more than its limits allow. The cryptographic
-//! library draws the random numbers that signatures and encryption need.
+//! Signature verification and message processing use the same parser, so they always see the same
+//! message. This crate does no I/O and reads no clock. External input never causes a panic, and its
+//! resource use is limited. The cryptographic library supplies the randomness for signatures and
+//! encryption.
 
 pub mod address;
 pub mod binding;

@@ -9,5 +9,5 @@ pub const ENCRYPTION: Namespace = Namespace::new("xenc", "http://www.w3.org/2001
 pub const ENCRYPTION_11: Namespace = Namespace::new("xenc11", "http://www.w3.org/2009/xmlenc11#");
 pub const EXCLUSIVE_C14N: Namespace =
     Namespace::new("ec", "http://www.w3.org/2001/10/xml-exc-c14n#");
-/// Clients without a browser.
+/// The Enhanced Client or Proxy profile, for clients other than browsers.
 pub const ECP: Namespace = Namespace::new("ecp", "urn:oasis:names:tc:SAML:2.0:profiles:SSO:ecp");

@@ -1,4 +1,4 @@
-//! The samples of `testdata`, for the tests of this crate.
+//! Test helpers and the samples in `testdata`.
 
 use crate::encryption::{AssertionCipher, encrypt};
 use crate::keys::{Certificate, SamlCredential};
@@ -20,24 +20,23 @@ pub(crate) fn ec_credential() -> SamlCredential {
     SamlCredential::from_pem(sample!("ec.key"), sample!("ec.crt")).unwrap()
 }
 
-/// The certificate of a service provider with an RSA key.
+/// The key is RSA.
 pub(crate) fn sp_certificate() -> Certificate {
     Certificate::parse(sample!("sp.crt")).unwrap()
 }
 
-/// The same with its key.
 pub(crate) fn sp_credential() -> SamlCredential {
     SamlCredential::from_pem(sample!("sp.key"), sample!("sp.crt")).unwrap()
 }
 
-/// Signs the element with this ID in any text. The signature replaces a comment that has the ID.
+/// Signs the element with this ID. The signature replaces the comment `<!--ID-->`.
 pub(crate) fn sign_element(text: &str, id: &str, credential: &SamlCredential) -> String {
     let root = parse(text.as_bytes(), &XmlLimits::METADATA).unwrap();
     let element = root
         .subtree()
         .find(|element| element.attribute("ID") == Some(id));
     let element_text = canonicalize(element.unwrap(), &[], None);
-    // A draft with the same canonical text has the same signature.
+    // The signature depends only on the canonical text.
     let draft = CanonicalXml::from_canonical(element_text.clone(), id);
     let signed = sign(draft, credential).unwrap().into_text();
     let signature = signed.strip_suffix(&element_text).unwrap();

@@ -1,10 +1,10 @@
-//! Times as other products write them.
+//! Lenient parsing of SAML timestamps.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// Reads a time. One without a zone is UTC, as all times of SAML are.
+/// Parses a timestamp. Without a time zone it is UTC, like all SAML times.
 pub(crate) fn parse(text: &str) -> Option<Timestamp> {
     let text = text.trim();
     if let Ok(time) = text.parse() {

@@ -1,4 +1,4 @@
-//! How a message travels: in the query of a redirect, in the fields of a form, or from server to server.
+//! SAML bindings: HTTP-Redirect, HTTP-POST and SOAP.
 
 pub mod post;
 pub mod redirect;
@@ -18,16 +18,17 @@ pub const REDIRECT: &str = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-Redirect";
 pub const POST: &str = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST";
 pub const SIMPLE_SIGN: &str = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST-SimpleSign";
 pub const SOAP: &str = "urn:oasis:names:tc:SAML:2.0:bindings:SOAP";
-/// How a program without a browser gets a request from a service, and brings the response back.
+/// The binding by which an ECP client receives a request from an SP and returns the response.
 pub const PAOS: &str = "urn:oasis:names:tc:SAML:2.0:bindings:PAOS";
 
-/// Longest message that is unpacked, in bytes.
+/// The size limit of a decoded message.
 const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
-/// Longest relay state that is accepted, in bytes. The standard says 80, and common products send whole URLs.
+/// The size limit of `RelayState`. The standard specifies 80 bytes, but common products send whole
+/// URLs.
 pub const MAX_RELAY_STATE_BYTES: usize = 2 * 1024;
 
-/// Whether a message asks or answers. The parameter that carries it is named after this.
+/// Whether a message is a request or a response. This determines the name of its parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SamlMessageKind {
     Request,
@@ -35,7 +36,7 @@ pub enum SamlMessageKind {
 }
 
 impl SamlMessageKind {
-    /// `SAMLRequest` or `SAMLResponse`.
+    /// Returns `SAMLRequest` or `SAMLResponse`.
     pub fn parameter(self) -> &'static str {
         match self {
             Self::Request => "SAMLRequest",
@@ -71,7 +72,7 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
-/// The name of a binding in the letter case of the standard.
+/// Corrects the letter case of a known binding URI.
 pub(crate) fn normalize(name: &str) -> String {
     let mut bindings = [REDIRECT, POST, SIMPLE_SIGN, SOAP, PAOS].into_iter();
     let standard = bindings.find(|binding| binding.eq_ignore_ascii_case(name.trim()));
@@ -82,7 +83,7 @@ pub(crate) fn percent_encode(value: &str) -> String {
     utf8_percent_encode(value, RESERVED).to_string()
 }
 
-/// Decodes base64 with any white space in it, which some products add.
+/// Decodes base64, ignoring the white space that some products insert.
 fn decode_base64(value: &str, parameter: &'static str) -> Result<Vec<u8>, BindingError> {
     let text: String = value.split_ascii_whitespace().collect();
     STANDARD
@@ -90,7 +91,6 @@ fn decode_base64(value: &str, parameter: &'static str) -> Result<Vec<u8>, Bindin
         .map_err(|_| BindingError::Encoding(parameter))
 }
 
-/// Unpacks a compressed message.
 fn inflate(message: &[u8], kind: SamlMessageKind) -> Result<Vec<u8>, BindingError> {
     decompress_to_vec_with_limit(message, MAX_MESSAGE_BYTES).map_err(|error| match error.status {
         TINFLStatus::HasMoreOutput => BindingError::TooLong,
@@ -98,7 +98,8 @@ fn inflate(message: &[u8], kind: SamlMessageKind) -> Result<Vec<u8>, BindingErro
     })
 }
 
-/// The text that the sender signed. The standard fixes the order of the parameters, whatever the order in which they came.
+/// Builds the string that the signature covers. The standard fixes the order of the parameters,
+/// regardless of their order in the request.
 fn signing_input(
     kind: SamlMessageKind,
     message: &str,

@@ -1,5 +1,5 @@
-//! The HTTP-POST binding: the message is base64 in a form field, with its signature inside. With HTTP-POST-SimpleSign the
-//! signature stands in fields of its own.
+//! The HTTP-POST binding: a form field carries the message in base64, with an enveloped signature.
+//! HTTP-POST-SimpleSign puts the signature into separate fields.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,13 +11,12 @@ use super::{
 use crate::keys::SamlCredential;
 use crate::signature::{self, DetachedSignature};
 
-/// Decodes the value of the field `SAMLRequest` or `SAMLResponse`.
+/// Decodes the `SAMLRequest` or `SAMLResponse` field. Also accepts a compressed message, which some
+/// products post although the binding does not specify it.
 ///
 /// # Errors
 ///
-/// A value that is not base64, or too long. Also a relay state that is too long.
-///
-/// Some products also compress what they post, although the binding does not say so.
+/// Fails if the value is not base64, or if it or the relay state is too long.
 pub fn decode(
     kind: SamlMessageKind,
     value: &str,
@@ -28,7 +27,7 @@ pub fn decode(
         SamlMessageKind::Response => crate::xml::XmlLimits::RESPONSE.max_bytes,
         SamlMessageKind::Request => MAX_MESSAGE_BYTES,
     };
-    // Base64 needs four characters for three bytes. The rest is for line ends.
+    // Base64 needs four characters for three bytes. The margin is for line breaks.
     if value.len() > max_bytes * 3 / 2 {
         return Err(BindingError::TooLong);
     }
@@ -38,7 +37,7 @@ pub fn decode(
     }
     if !message.trim_ascii_start().starts_with(b"<") {
         match inflate(&message, kind) {
-            // The reader says what is wrong with the text.
+            // Not compressed. Let the XML parser report the error.
             Err(BindingError::Encoding(_)) => {}
             inflated => return inflated,
         }
@@ -46,12 +45,12 @@ pub fn decode(
     Ok(message)
 }
 
-/// The signature beside a decoded message: the values of the fields `SigAlg` and `Signature`, if they are there. It covers
-/// the fields as they are read, and not as they are sent.
+/// Parses the `SigAlg` and `Signature` fields, if present. The signature covers the decoded field
+/// values, not their encoded form.
 ///
 /// # Errors
 ///
-/// One of the two fields alone, and values that are wrongly encoded.
+/// Fails if only one of the fields is present, or a value is wrongly encoded.
 pub fn parse_signature(
     kind: SamlMessageKind,
     message: &[u8],
@@ -72,7 +71,7 @@ pub fn parse_signature(
     }))
 }
 
-/// The [`form_fields`] of a message with a signature beside it.
+/// Returns the [`form_fields`] of a message together with a SimpleSign signature.
 ///
 /// # Errors
 ///
@@ -92,7 +91,7 @@ pub fn signed_form_fields(
     Ok(fields)
 }
 
-/// The hidden fields of a form that sends a message, as names and values. The caller escapes them for HTML.
+/// Returns the hidden form fields that carry a message. The caller must escape them for HTML.
 pub fn form_fields(
     kind: SamlMessageKind,
     message: &str,

@@ -1,4 +1,4 @@
-//! The HTTP-Redirect binding: the message is compressed in the query, and its signature beside it.
+//! The HTTP-Redirect binding: the query carries the compressed message and a detached signature.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ const COMPRESSION_LEVEL: u8 = 6;
 
 const DEFLATE_ENCODING: &str = "urn:oasis:names:tc:SAML:2.0:bindings:URL-Encoding:DEFLATE";
 
-/// What came in a query.
+/// A message that was decoded from a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedirectMessage {
     pub kind: SamlMessageKind,
@@ -30,7 +30,7 @@ pub struct RedirectMessage {
     pub signature: Option<DetachedSignature>,
 }
 
-/// The parameters that count, as they were sent.
+/// The binding's parameters, still percent-encoded.
 #[derive(Default)]
 struct RawParams<'a> {
     request: Option<&'a str>,
@@ -46,7 +46,7 @@ impl<'a> RawParams<'a> {
         let mut raw = Self::default();
         for pair in query.split('&') {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            // Decoded, so that another spelling of a name cannot add a second value.
+            // Decode the name, so that a different encoding of it cannot add a second value.
             let (slot, name) = match &*percent_decode_str(name).decode_utf8_lossy() {
                 "SAMLRequest" => (&mut raw.request, "SAMLRequest"),
                 "SAMLResponse" => (&mut raw.response, "SAMLResponse"),
@@ -64,11 +64,11 @@ impl<'a> RawParams<'a> {
     }
 }
 
-/// Reads the query of a request, without its question mark and exactly as it was received.
+/// Decodes a query, which must be exactly as received and without the question mark.
 ///
 /// # Errors
 ///
-/// Parameters that are missing, repeated or wrongly encoded, and messages that are too long.
+/// Fails if a parameter is missing, repeated or wrongly encoded, or if the message is too long.
 pub fn decode(query: &str) -> Result<RedirectMessage, BindingError> {
     let raw = RawParams::parse(query)?;
     let (kind, message) = match (raw.request, raw.response) {
@@ -108,7 +108,7 @@ pub fn decode(query: &str) -> Result<RedirectMessage, BindingError> {
     })
 }
 
-/// The message alone, of a query that is refused, for the record.
+/// Extracts only the message, so that a rejected request can be logged.
 pub fn extract_message(query: &str) -> Option<Vec<u8>> {
     let raw = RawParams::parse(query).ok()?;
     let message = percent_decode(raw.request.or(raw.response)?, "SAMLRequest").ok()?;
@@ -125,7 +125,7 @@ fn percent_decode<'a>(
         .map_err(|_| BindingError::Encoding(parameter))
 }
 
-/// The URL that takes a message to `location`, signed if there is a credential.
+/// Builds the URL that delivers a message to `location`. It is signed if there is a credential.
 ///
 /// # Errors
 ///

@@ -1,22 +1,22 @@
-//! The SOAP binding: one server posts a message to the other, or a client without a browser to both.
+//! The SOAP binding, which is used between servers and by ECP clients.
 
 use crate::namespace::ECP;
 use crate::xml::{CanonicalXml, Element, Namespace, XmlAttributes, XmlError, XmlWriter};
 
 const ENVELOPE: Namespace = Namespace::new("soap", "http://schemas.xmlsoap.org/soap/envelope/");
-/// Whoever gets the envelope.
+/// The SOAP actor that stands for the immediate recipient.
 const ACTOR_NEXT: &str = "http://schemas.xmlsoap.org/soap/actor/next";
 
 /// The media type of an envelope.
 pub const MEDIA_TYPE: &str = "text/xml; charset=utf-8";
 
-/// The envelope around a message. Sign the message before.
+/// Wraps a message in an envelope. Sign the message first.
 pub fn envelope(message: &CanonicalXml) -> String {
     write_envelope(|_| {}, |body| body.embed(message))
 }
 
-/// The envelope for a client that takes a response to the service at `consumer`. It compares the address with the one that
-/// the service gave it.
+/// Builds the envelope for an ECP client, which forwards the response to `acs_url`. The client
+/// compares that URL with the one it got from the SP.
 pub fn ecp_response(message: &CanonicalXml, acs_url: &str) -> String {
     let header = |envelope: &mut XmlWriter| {
         let attributes = XmlAttributes::new()
@@ -30,7 +30,7 @@ pub fn ecp_response(message: &CanonicalXml, acs_url: &str) -> String {
     write_envelope(header, |body| body.embed(message))
 }
 
-/// The envelope that says what was wrong with a request.
+/// Builds a SOAP fault for an invalid request.
 pub fn fault(message: &str) -> String {
     let unqualified = Namespace::new("", "");
     let body = |body: &mut XmlWriter| {
@@ -53,11 +53,12 @@ fn write_envelope(
     envelope.into_text()
 }
 
-/// The message in an envelope. What its header says is for others.
+/// Returns the message in an envelope. The SOAP header is ignored.
 ///
 /// # Errors
 ///
-/// [`XmlError::Missing`] and [`XmlError::Duplicate`] if this is no envelope with exactly one message.
+/// [`XmlError::Missing`] or [`XmlError::Duplicate`], unless the element is an envelope with exactly
+/// one message.
 pub fn extract_message(envelope: &Element) -> Result<&Element, XmlError> {
     let missing = |parent: &str, name: &str| XmlError::Missing {
         parent: parent.to_owned(),

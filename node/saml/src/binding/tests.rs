@@ -1,4 +1,4 @@
-//! Queries of other implementations, round trips, and what is refused.
+//! Tests for the bindings: interoperability, round trips and invalid input.
 
 use miniz_oxide::deflate::compress_to_vec;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! What the identity provider asserts about a person.
+//! Writes the assertions that the IdP issues.
 
 use jiff::Timestamp;
 
@@ -10,11 +10,11 @@ use crate::xml::{CanonicalXml, XmlAttributes, XmlWriter};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SamlAttributeValue {
     Text(String),
-    /// What eduPersonTargetedID has.
+    /// Used by eduPersonTargetedID.
     NameId(NameId),
 }
 
-/// An attribute of a person.
+/// An attribute of the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SamlAttribute {
     pub name: String,
@@ -24,24 +24,24 @@ pub struct SamlAttribute {
     pub values: Vec<SamlAttributeValue>,
 }
 
-/// An `Assertion` for the holder of the browser ("bearer"). Issuer, time and recipient are those of the response.
+/// A bearer assertion. Its issuer, issue instant and recipient come from the enclosing response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assertion {
-    /// Unique, and another one than the response has.
+    /// Must be unique, and differ from the id of the response.
     pub id: String,
-    /// The id of the request that the subject sent. Nothing if the service did not ask.
+    /// The id of the request. `None` in an unsolicited response.
     pub in_response_to: Option<String>,
     pub name_id: NameId,
-    /// The service may use the assertion from `not_before` on and before `not_on_or_after`.
+    /// The start of the validity period.
     pub not_before: Timestamp,
     pub not_on_or_after: Timestamp,
-    /// Entity ids of those who may use the assertion.
+    /// The entity ids of the SPs that may use the assertion.
     pub audiences: Vec<String>,
-    /// When the person signed in, not when the response is written.
+    /// When the user authenticated.
     pub authn_instant: Timestamp,
-    /// The URI of the way in which the person signed in.
+    /// The URI of the authentication context class.
     pub authn_context: String,
-    /// Names the session in a request to log out.
+    /// Identifies the session in logout requests.
     pub session_index: Option<String>,
     pub session_not_on_or_after: Option<Timestamp>,
     pub attributes: Vec<SamlAttribute>,

@@ -1,4 +1,4 @@
-//! The request of a service to sign somebody in.
+//! The `AuthnRequest`, with which an SP asks the IdP to authenticate a user.
 
 use super::{MessageHeader, SamlMessageError, SamlStatusDetail, parse_bool_attribute};
 use crate::binding;
@@ -6,7 +6,7 @@ use crate::namespace::{ASSERTION, PROTOCOL};
 use crate::signature::is_signed;
 use crate::xml::{CanonicalXml, Element, XmlAttributes, XmlWriter};
 
-/// How a requested class of authentication compares with the one that is used.
+/// How the actual authentication context must compare with the requested ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ContextComparison {
     #[default]
@@ -16,11 +16,12 @@ pub enum ContextComparison {
     Better,
 }
 
-/// How the person shall sign in.
+/// The authentication contexts that the SP requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedAuthnContext {
     pub comparison: ContextComparison,
-    /// URIs of classes, the preferred one first. Empty if the request names only declarations, which nobody uses.
+    /// Class URIs, in order of preference. Empty if the request has only declarations, which are
+    /// not used in practice.
     pub classes: Vec<String>,
 }
 
@@ -28,30 +29,31 @@ pub struct RequestedAuthnContext {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthnRequest {
     pub header: MessageHeader,
-    /// Where the response shall go. Compare it with the metadata: a stranger may have written it.
+    /// The URL of the assertion consumer service. It is untrusted, and must be checked against the
+    /// metadata.
     pub acs_url: Option<String>,
-    /// The same as a number of the metadata.
+    /// The index of the assertion consumer service in the metadata.
     pub acs_index: Option<u16>,
     /// The binding of the response, as a URN.
     pub protocol_binding: Option<String>,
-    /// The person must sign in again, even with a session.
+    /// The user must authenticate again, even with an SSO session.
     pub force_authn: bool,
-    /// Nobody may be asked anything.
+    /// The IdP must not interact with the user.
     pub is_passive: bool,
     pub name_id_format: Option<String>,
-    /// Whether a persistent name may be made up for this request.
+    /// Whether the IdP may create a persistent identifier for this request.
     pub allow_create: bool,
     pub context: Option<RequestedAuthnContext>,
-    /// Whether there is a signature inside the message, valid or not.
+    /// Whether the message has an enveloped signature, valid or not.
     pub signed: bool,
 }
 
 impl AuthnRequest {
-    /// Reads the root of a message.
+    /// Parses the root element of a message.
     ///
     /// # Errors
     ///
-    /// Another message, another version, and values that SAML does not allow.
+    /// Fails on another message type or version, or an invalid value.
     pub fn parse(request: &Element) -> Result<Self, SamlMessageError> {
         match Self::parse_any_version(request)? {
             (request, None) => Ok(request),
@@ -59,11 +61,12 @@ impl AuthnRequest {
         }
     }
 
-    /// The same for a request of any version. Says what is wrong with one that is not 2.0, for the answer.
+    /// Parses a request of any version. For a version other than 2.0, also returns the status code
+    /// to respond with.
     ///
     /// # Errors
     ///
-    /// Another message, and values that SAML does not allow.
+    /// Fails on another message type or an invalid value.
     pub fn parse_any_version(
         request: &Element,
     ) -> Result<(Self, Option<SamlStatusDetail>), SamlMessageError> {
@@ -96,7 +99,8 @@ impl AuthnRequest {
         Ok((request, version_error))
     }
 
-    /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
+    /// Writes the message. For the POST binding, sign it with
+    /// [`signature::sign`](crate::signature::sign).
     pub fn write(&self) -> CanonicalXml {
         let index = self.acs_index.map(|index| index.to_string());
         let flag = |is_set: bool| is_set.then_some("true");
@@ -119,7 +123,7 @@ impl AuthnRequest {
         })
     }
 
-    /// The `AttributeConsumingServiceIndex` of a request, if it is a number.
+    /// Returns the request's `AttributeConsumingServiceIndex`, if it is a number.
     pub fn attribute_service_index(request: &Element) -> Option<u16> {
         request
             .trimmed_attribute("AttributeConsumingServiceIndex")?
@@ -127,7 +131,8 @@ impl AuthnRequest {
             .ok()
     }
 
-    /// The entity ids on whose behalf a proxy sends this request. Believe them only if it has a good signature.
+    /// Returns the entity ids on whose behalf a proxy sent the request. Trust them only if the
+    /// signature is verified.
     pub fn requester_ids(request: &Element) -> impl Iterator<Item = &str> {
         let scoping = request.children(PROTOCOL, "Scoping");
         let ids = scoping.flat_map(|scoping| scoping.children(PROTOCOL, "RequesterID"));

@@ -1,4 +1,4 @@
-//! What every request and response begins with.
+//! The fields that all requests and responses share.
 
 use std::cmp::Ordering;
 
@@ -8,7 +8,7 @@ use super::{SamlMessageError, SamlStatusDetail, format_time, parse_time_attribut
 use crate::namespace::{ASSERTION, PROTOCOL};
 use crate::xml::{CanonicalXml, Element, XmlAttributes, XmlWriter, is_name_token};
 
-/// The standard's limit for the name of an entity.
+/// The standard's limit for an entity id.
 const MAX_ISSUER_BYTES: usize = 1_024;
 const MAX_ID_BYTES: usize = 256;
 
@@ -25,7 +25,7 @@ pub struct MessageHeader {
 }
 
 impl MessageHeader {
-    /// Reads the header of the message that `name` calls.
+    /// Parses the header of a message whose root element must be called `name`.
     pub(super) fn parse(message: &Element, name: &str) -> Result<Self, SamlMessageError> {
         match Self::parse_any_version(message, name)? {
             (header, None) => Ok(header),
@@ -33,7 +33,7 @@ impl MessageHeader {
         }
     }
 
-    /// The same for a message of any version. Says what is wrong with one that is not 2.0.
+    /// For a version other than 2.0, also returns the status code to respond with.
     pub(super) fn parse_any_version(
         message: &Element,
         name: &str,
@@ -73,7 +73,8 @@ impl MessageHeader {
         Ok((header, version_error))
     }
 
-    /// Writes a message: `attributes` are those beyond the header, `content` what follows the issuer and the signature.
+    /// Writes a message with this header and additional `attributes`. `content` writes the elements
+    /// after the issuer and the signature.
     pub(super) fn write<'a>(
         &'a self,
         name: &str,

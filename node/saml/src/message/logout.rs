@@ -1,4 +1,4 @@
-//! The request to end a session, and its answer. Both sides send both.
+//! `LogoutRequest` and `LogoutResponse`. Both the IdP and the SP send each of them.
 
 use jiff::Timestamp;
 
@@ -16,21 +16,21 @@ use crate::xml::{CanonicalXml, Element, XmlAttributes};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogoutRequest {
     pub header: MessageHeader,
-    /// From then on the request does not count.
+    /// When the request expires.
     pub not_on_or_after: Option<Timestamp>,
     pub name_id: NameId,
-    /// The sessions to end, all of the person's if empty.
+    /// The sessions to end. Empty for all sessions of the user.
     pub session_indexes: Vec<String>,
-    /// Whether a message that was read has a signature inside, valid or not. Writing ignores it.
+    /// Whether a parsed message has an enveloped signature, valid or not. Ignored when writing.
     pub signed: bool,
 }
 
 impl LogoutRequest {
-    /// Reads the root of a message.
+    /// Parses the root element of a message.
     ///
     /// # Errors
     ///
-    /// Another message, another version, values that SAML does not allow, and an encrypted name.
+    /// Fails on another message type or version, an invalid value, or an `EncryptedID`.
     pub fn parse(request: &Element) -> Result<Self, SamlMessageError> {
         Self::parse_with_keys(request, &[]).map_err(|error| match error {
             SamlMessageError::Decryption => SamlMessageError::EncryptedId,
@@ -38,12 +38,13 @@ impl LogoutRequest {
         })
     }
 
-    /// The same, and decrypts an encrypted name with one of `keys`. It takes only AES-GCM, since the signature may still be
-    /// unchecked.
+    /// Parses a request, and decrypts an `EncryptedID` with one of `keys`. Only AES-GCM is
+    /// accepted, because the signature may not be verified yet.
     ///
     /// # Errors
     ///
-    /// Another message, another version, values that SAML does not allow, and [`SamlMessageError::Decryption`].
+    /// Fails on another message type or version, on an invalid value, or with
+    /// [`SamlMessageError::Decryption`].
     pub fn parse_with_keys(
         request: &Element,
         keys: &[SamlCredential],
@@ -65,7 +66,8 @@ impl LogoutRequest {
         })
     }
 
-    /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
+    /// Writes the message. For the POST binding, sign it with
+    /// [`signature::sign`](crate::signature::sign).
     pub fn write(&self) -> CanonicalXml {
         let end = self.not_on_or_after.map(format_time);
         let attributes = XmlAttributes::new().with_optional("NotOnOrAfter", end.as_deref());
@@ -84,16 +86,16 @@ pub struct LogoutResponse {
     pub header: MessageHeader,
     pub in_response_to: Option<String>,
     pub status: SamlStatus,
-    /// Whether a message that was read has a signature inside, valid or not. Writing ignores it.
+    /// Whether a parsed message has an enveloped signature, valid or not. Ignored when writing.
     pub signed: bool,
 }
 
 impl LogoutResponse {
-    /// Reads the root of a message.
+    /// Parses the root element of a message.
     ///
     /// # Errors
     ///
-    /// Another message, another version, and values that SAML does not allow.
+    /// Fails on another message type or version, or an invalid value.
     pub fn parse(response: &Element) -> Result<Self, SamlMessageError> {
         Ok(Self {
             header: MessageHeader::parse(response, "LogoutResponse")?,
@@ -105,7 +107,7 @@ impl LogoutResponse {
         })
     }
 
-    /// Why the other side did not end the session; `None` also if nobody was signed in there.
+    /// Returns why the responder did not end the session. `UnknownPrincipal` is treated as success.
     pub fn failure_reason(&self) -> Option<String> {
         match (self.status.code, self.status.detail) {
             (SamlStatusCode::Success, None) | (_, Some(SamlStatusDetail::UnknownPrincipal)) => None,
@@ -114,7 +116,8 @@ impl LogoutResponse {
         }
     }
 
-    /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
+    /// Writes the message. For the POST binding, sign it with
+    /// [`signature::sign`](crate::signature::sign).
     pub fn write(&self) -> CanonicalXml {
         let attributes =
             XmlAttributes::new().with_optional("InResponseTo", self.in_response_to.as_deref());

@@ -1,7 +1,8 @@
-//! The messages that identity providers and services read and write, as structs.
+//! SAML protocol messages.
 //!
-//! Reading checks the form of a message. Whether it is signed, meant for this endpoint, recent, and from a known service
-//! is for the caller to check. Only [`ValidatedAssertion::from_response`] checks all that itself.
+//! Parsing checks only the structure of a message. The caller must check its signature,
+//! destination, age and issuer. The exception is [`ValidatedAssertion::from_response`], which does
+//! all of that.
 
 mod assertion;
 mod authn_request;
@@ -44,7 +45,7 @@ pub enum SamlMessageError {
     InvalidValue(&'static str),
     #[error("EncryptedID is not supported; send a NameID")]
     EncryptedId,
-    /// The same for every cause: whoever can tell them apart can learn what is encrypted.
+    /// Deliberately the same for every cause, because distinct errors would be a decryption oracle.
     #[error(
         "the message cannot be decrypted; the sender must use a certificate from Castor's \
          metadata, RSA-OAEP with the same hash for digest and MGF, and AES-GCM (or AES-CBC in a \
@@ -57,7 +58,7 @@ pub enum SamlMessageError {
     Encryption(#[from] encryption::EncryptionError),
 }
 
-/// Whole seconds, because some products do not read fractions.
+/// Writes whole seconds, because some products cannot parse fractions.
 fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
@@ -74,7 +75,7 @@ fn parse_time_attribute(
         .ok_or(SamlMessageError::InvalidValue(name))
 }
 
-/// An attribute that is false if it is absent.
+/// An absent attribute is false.
 fn parse_bool_attribute(element: &Element, name: &'static str) -> Result<bool, SamlMessageError> {
     let value = element.trimmed_attribute(name).unwrap_or("false");
     xml::parse_bool(value).ok_or(SamlMessageError::InvalidValue(name))

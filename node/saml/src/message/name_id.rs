@@ -1,19 +1,19 @@
-//! The name by which an identity provider and a service call a person.
+//! The identifier by which an IdP and an SP refer to a user.
 
 use super::SamlMessageError;
 use crate::decryption::{CbcPolicy, Decrypter};
 use crate::namespace::ASSERTION;
 use crate::xml::{Element, XmlAttributes, XmlWriter};
 
-/// A `NameID`. At logout it must come back with all its fields as they were issued.
+/// A `NameID`. A logout request must repeat all its fields as they were issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameId {
     pub value: String,
     /// A URN such as `urn:oasis:names:tc:SAML:2.0:nameid-format:persistent`.
     pub format: Option<String>,
-    /// The entity id of the identity provider, for names that only it knows.
+    /// The entity id of the IdP, if the identifier is specific to it.
     pub name_qualifier: Option<String>,
-    /// The entity id of the service, for names that only it gets.
+    /// The entity id of the SP, if the identifier is specific to it.
     pub sp_name_qualifier: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The answer to a service: an assertion, or the reason why there is none.
+//! Writes the IdP's response, which has either an assertion or an error status.
 
 use super::{Assertion, MessageHeader, SamlMessageError, SamlStatus};
 use crate::encryption::{AssertionCipher, EncryptionRecipient, encrypt};
@@ -6,11 +6,11 @@ use crate::keys::SamlCredential;
 use crate::signature::sign;
 use crate::xml::{CanonicalXml, XmlAttributes};
 
-/// A `Response`. With an assertion, `header.destination` is the URL of the service that takes it.
+/// A `Response`. If it has an assertion, `header.destination` is also the assertion's recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthnResponse {
     pub header: MessageHeader,
-    /// The id of the request. Nothing if the service did not ask.
+    /// The id of the request. `None` in an unsolicited response.
     pub in_response_to: Option<String>,
     pub status: SamlStatus,
     pub assertion: Option<Assertion>,
@@ -26,11 +26,11 @@ pub struct ResponseProtection<'a> {
 }
 
 impl AuthnResponse {
-    /// Writes the message.
+    /// Writes, signs and encrypts the message.
     ///
     /// # Errors
     ///
-    /// A certificate that cannot encrypt, and failures of the cryptographic library.
+    /// Fails if the certificate cannot encrypt, or the cryptographic library fails.
     pub fn write(
         &self,
         protection: ResponseProtection<'_>,

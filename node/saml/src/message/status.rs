@@ -1,4 +1,4 @@
-//! How a response says what became of the request.
+//! The `Status` element of a response.
 
 use std::fmt;
 
@@ -7,21 +7,21 @@ use crate::namespace::PROTOCOL;
 use crate::xml::{Element, XmlWriter, to_single_line};
 
 const URN_PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:status:";
-/// So much of a message is printed, in characters.
+/// `Display` truncates the status message to this length.
 const MAX_DISPLAY_CHARS: usize = 500;
 
-/// Who is responsible for the outcome.
+/// A top-level status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SamlStatusCode {
     Success,
-    /// The request was wrong.
+    /// The request was invalid.
     Requester,
-    /// The identity provider could not do it.
+    /// The responder could not process the request.
     Responder,
     VersionMismatch,
 }
 
-/// What went wrong.
+/// A second-level status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SamlStatusDetail {
     AuthnFailed,
@@ -64,7 +64,6 @@ const DETAILS: [(SamlStatusDetail, &str); 11] = [
     (SamlStatusDetail::UnsupportedBinding, "UnsupportedBinding"),
 ];
 
-/// The URN of a value of one of the tables.
 fn to_urn<T: Copy + PartialEq>(table: &[(T, &str)], value: T) -> String {
     let row = table.iter().find(|(entry, _)| *entry == value);
     format!("{URN_PREFIX}{}", row.map_or("", |(_, name)| name))
@@ -80,9 +79,9 @@ fn parse_code<T: Copy>(table: &[(T, &str)], code: &Element) -> Option<T> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SamlStatus {
     pub code: SamlStatusCode,
-    /// Nothing if there is none, or one that the standard does not have.
+    /// `None` if the second-level code is absent or unknown.
     pub detail: Option<SamlStatusDetail>,
-    /// A sentence for the log of the other side.
+    /// A description for the recipient's log.
     pub message: Option<String>,
 }
 
@@ -137,7 +136,7 @@ impl SamlStatus {
     }
 }
 
-/// One short line: a stranger may have written the message.
+/// Prints one short line, because the message is untrusted.
 impl fmt::Display for SamlStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.code)?;

@@ -1,4 +1,4 @@
-//! Messages are read as they were written, and wrong ones are refused.
+//! Tests for parsing and writing protocol messages.
 
 use super::*;
 use crate::encryption::{AssertionCipher, EncryptionRecipient};
@@ -240,7 +240,7 @@ fn error_response_has_status_and_no_assertion() {
     assert!(root.child(ASSERTION, "Assertion").unwrap().is_none());
 }
 
-/// The bytes of the `CipherValue` inside an element.
+/// Decodes the `CipherValue` inside an element.
 fn cipher_value(element: &Element) -> Vec<u8> {
     let data = element.required_child(ENCRYPTION, "CipherData").unwrap();
     STANDARD

@@ -1,38 +1,39 @@
-//! Cuts long metadata into short pieces, so that neither its whole tree nor its whole canonical text is ever in memory.
+//! Splits large metadata into chunks, so that neither the whole tree nor the whole canonical text
+//! is ever in memory.
 //!
-//! Each piece begins with the tags of the groups around it, and ends with their end tags. So it reads like the whole
-//! document with fewer entities. Every byte is in one piece, which the parser of all messages reads. The search for the
-//! places to cut decides nothing else.
+//! Each chunk is wrapped in the start and end tags of its enclosing groups, so it parses like the
+//! whole document with fewer entities. Every byte belongs to one chunk, and is read by the same
+//! parser as all messages. The scanner in this module only chooses the split points.
 
 use quick_xml::Reader;
 use quick_xml::events::{BytesStart, Event};
 
 use crate::xml::{Element, XmlError, XmlLimits, canonicalize, canonicalize_with_comments, parse};
 
-/// From this length on, in bytes, a piece of metadata ends with the next entity.
+/// Once a chunk reaches this size, it ends at the next entity boundary.
 pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Longest piece. One with a single entity is this long at most: some have their logo in it. None has so many elements, and
-/// hostile text then needs little memory.
+/// A single entity can be large, because some embed their logo. No real entity has this many nodes,
+/// and the limit bounds the memory for hostile input.
 const CHUNK_LIMITS: XmlLimits = XmlLimits {
     max_bytes: 4 * 1024 * 1024,
     max_nodes: 40_000,
     ..XmlLimits::METADATA
 };
 
-/// A short document, and which parts of it are repeated from or in another piece.
+/// A part of the metadata, wrapped so that it is a well-formed document.
 pub(super) struct MetadataChunk {
     pub(super) root: Element,
-    /// Whether nothing is repeated at its start.
+    /// The first chunk has no repeated start tags.
     is_first: bool,
-    /// How many groups, the root and then always the first element, began in an earlier piece.
+    /// How many groups began in an earlier chunk. They are the root, its first child, and so on.
     pub(super) continued_groups: usize,
-    /// Length of the end tags that stand in a later piece.
+    /// The length of the appended end tags, which belong to a later chunk.
     suffix_len: usize,
 }
 
 impl MetadataChunk {
-    /// What this piece adds to the canonical text of the whole document.
+    /// Returns this chunk's part of the canonical form of the whole document.
     pub(super) fn canonical(
         &self,
         prefixes: &[&str],
@@ -46,7 +47,8 @@ impl MetadataChunk {
         };
         let mut text = write(&self.root, prefixes, excluded);
         text.truncate(text.len().saturating_sub(self.suffix_len));
-        // The first line break is the one after the repeated tags: canonical tags have none.
+        // Canonical tags contain no line breaks, so the first one marks the end of the repeated
+        // tags.
         match text.split_once('\n') {
             Some((_, content)) if !self.is_first => content.to_owned(),
             _ => text,
@@ -54,19 +56,19 @@ impl MetadataChunk {
     }
 }
 
-/// The pieces of one document, in order.
+/// An iterator over the chunks of a document.
 pub(super) struct MetadataChunks<'a> {
     text: &'a str,
     chunk_bytes: usize,
     reader: Reader<&'a [u8]>,
-    /// Start tag and end tag of each group that is open at the current place.
+    /// The start tag and end tag of each group that is open at the current position.
     open_groups: Vec<(&'a str, String)>,
-    /// How much of the text is in earlier pieces. Nothing after the last one.
+    /// The offset of the next chunk, or `None` after the last.
     start: Option<usize>,
 }
 
 impl<'a> MetadataChunks<'a> {
-    /// Begins with a text. `length` is usually [`CHUNK_BYTES`].
+    /// The chunk size is normally [`CHUNK_BYTES`].
     pub(super) fn new(text: &'a str, chunk_bytes: usize) -> Self {
         Self {
             text,
@@ -99,9 +101,10 @@ impl<'a> MetadataChunks<'a> {
         })
     }
 
-    /// Goes to the end of a piece, and keeps track of the groups.
+    /// Advances to the end of a chunk, tracking the open groups.
     ///
-    /// At least half of a piece is new. Otherwise long tags of groups could multiply the text.
+    /// At least half of each chunk is new content. Otherwise long group tags could multiply the
+    /// amount of text to parse.
     fn find_end(&mut self, start: usize, prefix_len: usize) -> Result<usize, XmlError> {
         let min_len = self.chunk_bytes.max(prefix_len);
         let mut depth = 0_usize;
@@ -122,7 +125,7 @@ impl<'a> MetadataChunks<'a> {
                 Event::End(_) if depth == 0 => drop(self.open_groups.pop()),
                 Event::End(_) => depth -= 1,
                 Event::Eof => {
-                    // Groups that are still open stay so, and the parser refuses them.
+                    // Do not close unterminated groups, so that the parser rejects them.
                     self.open_groups.clear();
                     self.start = None;
                     return Ok(self.text.len());

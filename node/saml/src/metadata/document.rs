@@ -1,4 +1,5 @@
-//! The metadata of a publisher: one service, or a federation with thousands of entities.
+//! Validates and parses a metadata document, which describes one SP or a federation of thousands of
+//! entities.
 
 use std::collections::BTreeMap;
 use std::iter::once;
@@ -20,60 +21,64 @@ const PUBLICATION: Namespace = Namespace::new("mdrpi", "urn:oasis:names:tc:SAML:
 /// How far the clock of a publisher may be ahead.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
-/// Longest text, in bytes. The largest federations publish 100 MB.
+/// The size limit of a document. The largest federations publish 100 MB.
 pub const MAX_METADATA_BYTES: usize = 256 << 20;
-/// Most entities that are kept of one text.
+/// The limit on the entities that are kept from one document.
 pub(super) const MAX_ENTITIES: usize = 50_000;
 
-/// What makes metadata acceptable.
+/// The conditions under which metadata is accepted.
 ///
-/// *Security*: over a network, only all three make sure that nobody can add a service or bring back a removed one: the
-/// publisher's certificates, a maximum, and the stamp of the last copy. Keep that stamp with the copy, on every node.
+/// *Security*: for metadata from the network, `certificates`, `max_validity` and `previous` are all
+/// needed to prevent an attacker from adding an SP or restoring a removed one. Store the version
+/// with the document on every node.
 #[derive(Clone, Copy, Debug)]
 pub struct TrustPolicy<'a> {
     pub now: Timestamp,
-    /// One of these keys must have signed the whole text. `None` takes unsigned text, for files that only operators
-    /// can write.
+    /// One of these keys must have signed the whole document. `None` accepts unsigned metadata, for
+    /// files that only operators can write.
     pub certificates: Option<&'a [Certificate]>,
-    /// How far away `validUntil` may be. Text without it is then refused.
+    /// How far in the future `validUntil` may be. If this is set, `validUntil` is required.
     pub max_validity: Option<SignedDuration>,
-    /// From the copy that was accepted last. Older text is refused.
+    /// The version that was last accepted. An older document is rejected.
     pub previous: Option<&'a MetadataVersion>,
-    /// Whether somebody gave the text by hand, and nobody renews it: it then counts after its end, too.
+    /// Accepts expired metadata. This is for documents that an operator supplied and that are never
+    /// refreshed.
     pub ignore_expiry: bool,
 }
 
-/// Tells copies of the same source apart, and which one is newer.
+/// Identifies and orders the documents from one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataVersion {
-    /// SHA-256 over the text, in lower-case hexadecimal.
+    /// The SHA-256 hash of the document, in lower-case hexadecimal.
     pub digest: String,
-    /// When the publisher made the text. Many do not say it, and then copies with the same `valid_until` have no order.
+    /// The publication time. Many publishers omit it, which leaves documents with the same
+    /// `valid_until` unordered.
     pub issued_at: Option<Timestamp>,
     pub valid_until: Option<Timestamp>,
 }
 
-/// What [`parse_metadata`] found.
+/// The result of [`parse_metadata`].
 #[derive(Clone, Debug)]
 pub struct ParsedMetadata<T = ServiceProvider> {
     pub version: MetadataVersion,
-    /// After this time the publisher wants to be asked again.
+    /// How soon the publisher wants the metadata to be fetched again.
     pub cache_duration: Option<SignedDuration>,
-    /// The wanted entities by their id, or why one cannot be used. The others do not suffer from it.
+    /// The selected entities by id. An error in one entity does not affect the others.
     pub entities: BTreeMap<String, Result<T, MetadataError>>,
 }
 
-/// Reads metadata, and keeps the entities whose id is `wanted`. In a group, an entity without the role of a service does
-/// not count: half of a federation are identity providers.
+/// Parses metadata, and keeps the entities whose id passes `filter`. In a group, entities without
+/// an SP role are ignored, since half of a federation are IdPs.
 ///
-/// The memory that it needs beside the text does not grow with the text. Call it outside of requests: a federation with
-/// thousands of entities takes a second.
+/// The working memory does not grow with the size of the document. Do not call this while handling
+/// a request, because a federation with thousands of entities takes a second.
 ///
-/// *Security*: a publisher can describe any entity. Let `wanted` accept only ids that this source is responsible for.
+/// *Security*: a publisher can describe any entity. `filter` must accept only the ids that this
+/// source is responsible for.
 ///
 /// # Errors
 ///
-/// Nothing of the text can be used. Keep the last copy until it expires.
+/// Fails if the document as a whole is rejected. Keep using the previous one until it expires.
 pub fn parse_metadata(
     text: &[u8],
     trust: &TrustPolicy<'_>,
@@ -82,8 +87,8 @@ pub fn parse_metadata(
     parse_metadata_with(text, trust, filter, |service, _| service)
 }
 
-/// The same for a caller who keeps services in another form. `keep` gets each with the element that it was read from,
-/// for [`ServiceProvider::from_canonical`].
+/// Like [`parse_metadata`], but stores each SP in the form that `convert` returns. `convert` also
+/// gets the SP's element, for [`ServiceProvider::from_canonical`].
 ///
 /// # Errors
 ///
@@ -112,15 +117,15 @@ pub fn parse_metadata_with<T>(
     })
 }
 
-/// What a text says about itself.
+/// The properties of a validated document.
 pub(super) struct DocumentInfo {
     pub(super) version: MetadataVersion,
     pub(super) validity: MetadataValidity,
-    /// Whose signature was verified.
+    /// The certificate that verified the signature.
     pub(super) signer: Option<Certificate>,
 }
 
-/// The same as [`for_each_chunk`], without what [`is_unneeded`].
+/// Like [`for_each_chunk`], but removes the elements that match [`is_unneeded`].
 pub(super) fn for_each_sp_chunk(
     text: &[u8],
     trust: &TrustPolicy<'_>,
@@ -132,7 +137,8 @@ pub(super) fn for_each_sp_chunk(
     })
 }
 
-/// Checks a text and gives its pieces to `take`. What it takes counts only if the whole succeeds: the signature covers all pieces.
+/// Validates a document and passes its chunks to `visitor`. The chunks are untrusted until this
+/// returns `Ok`, because the signature covers them all.
 pub(super) fn for_each_chunk(
     text: &[u8],
     trust: &TrustPolicy<'_>,
@@ -169,12 +175,11 @@ pub(super) fn for_each_chunk(
     })
 }
 
-/// Whether this is an entity or a group of them.
 pub(super) fn is_entity_or_group(element: &Element) -> bool {
     element.is(METADATA, "EntityDescriptor") || element.is(METADATA, "EntitiesDescriptor")
 }
 
-/// Whether an entity has other roles than that of a service, such as an identity provider.
+/// Returns whether an element is an entity that has roles, none of which is the SP role.
 pub fn is_non_sp_entity(element: &Element) -> bool {
     let is_role = |role: &&Element| {
         role.namespace() == METADATA.uri && role.local_name().ends_with("Descriptor")
@@ -185,7 +190,7 @@ pub fn is_non_sp_entity(element: &Element) -> bool {
         && !roles.any(|role| role.is(METADATA, "SPSSODescriptor"))
 }
 
-/// Who has registered an entity, or all of a group, if it says so itself.
+/// Returns the registration authority that an entity or a group declares itself.
 pub(super) fn registration_authority(element: &Element) -> Option<String> {
     let extensions = element.children(METADATA, "Extensions");
     let mut infos =
@@ -194,12 +199,10 @@ pub(super) fn registration_authority(element: &Element) -> Option<String> {
     Some(authority.to_owned())
 }
 
-/// The entities that were found so far.
 struct EntityCollector<'a, W, K, T> {
     trust: &'a TrustPolicy<'a>,
     filter: W,
     convert: K,
-    /// The id of the last entity.
     last_id: String,
     entities: BTreeMap<String, Result<T, MetadataError>>,
 }
@@ -207,18 +210,18 @@ struct EntityCollector<'a, W, K, T> {
 impl<W: Fn(&str) -> bool, K: FnMut(ServiceProvider, &Element) -> T, T>
     EntityCollector<'_, W, K, T>
 {
-    /// Takes an entity if it is wanted.
+    /// Adds an entity if it passes the filter.
     fn collect(&mut self, element: &Element, group: &GroupContext) -> Result<(), MetadataError> {
         let id = match element.trimmed_attribute("entityID") {
             Some(id) => id.to_owned(),
-            // Its neighbour tells operators where it is.
+            // Name the preceding entity, so that operators can locate this one.
             None => format!("(without entityID, after {})", self.last_id),
         };
         if (self.filter)(&id) {
             if self.entities.len() == MAX_ENTITIES {
                 return Err(MetadataError::TooMany("EntityDescriptor"));
             }
-            // Taking one of two would let whoever comes first replace the other.
+            // Reject both duplicates, so that one entity cannot take over another's id.
             self.entities
                 .entry(id.clone())
                 .and_modify(|entity| *entity = Err(MetadataError::DuplicateEntity))
@@ -233,7 +236,6 @@ impl<W: Fn(&str) -> bool, K: FnMut(ServiceProvider, &Element) -> T, T>
 }
 
 impl TrustPolicy<'_> {
-    /// Whether metadata with this end counts no more.
     pub(super) fn is_expired(&self, until: Option<Timestamp>) -> bool {
         !self.ignore_expiry && until.is_some_and(|until| until <= self.now)
     }
@@ -250,7 +252,7 @@ impl TrustPolicy<'_> {
         {
             return Err(MetadataError::ValidityTooLong);
         }
-        // Accepting it would make every correct copy look older.
+        // Accepting a future date would make all correct documents look older.
         if version
             .issued_at
             .is_some_and(|issued| is_ahead(issued, MAX_CLOCK_SKEW))
@@ -285,7 +287,7 @@ impl MetadataVersion {
         })
     }
 
-    /// Grows from copy to copy. Text that lacks a time which the last copy had counts as older.
+    /// Newer documents have a greater key. A missing time sorts as older.
     pub(super) fn sort_key(&self) -> (Option<Timestamp>, Option<Timestamp>) {
         (self.issued_at, self.valid_until)
     }

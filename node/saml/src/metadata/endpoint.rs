@@ -1,4 +1,5 @@
-//! Where messages to a service go. Only its metadata decides that: a stranger may have written the request.
+//! Selects the endpoint for a message to an SP. Only endpoints in the metadata are used, because
+//! requests are untrusted.
 
 use super::{MetadataError, ServiceProvider};
 use crate::address;
@@ -6,29 +7,29 @@ use crate::binding::{PAOS, POST, REDIRECT, normalize};
 use crate::xml::{Element, parse_bool};
 use castor_url::Url;
 
-/// An `AssertionConsumerService`: takes responses.
+/// An `AssertionConsumerService` (ACS), the SP endpoint that receives responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssertionConsumer {
-    /// Requests can name it by this number; `None` if the metadata has none.
+    /// The index by which requests can select this endpoint.
     pub index: Option<u16>,
-    /// `None` if the metadata does not say it.
+    /// `None` if the metadata has no `isDefault`.
     pub is_default: Option<bool>,
     /// A URN such as [`POST`].
     pub binding: String,
     pub location: String,
 }
 
-/// Takes other messages.
+/// A single sign-on or single logout endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SamlEndpoint {
     /// A URN such as [`POST`].
     pub binding: String,
     pub location: String,
-    /// Where answers go instead.
+    /// Overrides `location` for responses.
     pub response_location: Option<String>,
 }
 
-/// What a request says about the way of its response. Unset fields leave it to the metadata.
+/// The ACS that a request asks for. An unset field matches any endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestedAcs<'a> {
     /// `AssertionConsumerServiceIndex`
@@ -39,7 +40,7 @@ pub struct RequestedAcs<'a> {
     pub binding: Option<&'a str>,
 }
 
-/// Why there is no place for a message.
+/// Why an SP has no suitable endpoint for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointSelectionError {
     #[error(
@@ -58,15 +59,17 @@ pub enum EndpointSelectionError {
 }
 
 impl ServiceProvider {
-    /// Chooses where a response goes. Its binding is always [`POST`].
+    /// Selects the ACS for a response with the [`POST`] binding.
     ///
-    /// Index and URL must be [those](address::is_same_url) of one entry. Otherwise the standard has an order: the first default
-    /// entry, the first that does not say that it is none, the first.
+    /// A requested index and URL must [match](address::is_same_url) the same entry. Among several
+    /// candidates, the standard prefers the first with `isDefault="true"`, then the first without
+    /// `isDefault`, then the first.
     ///
     /// # Errors
     ///
-    /// [`EndpointSelectionError::UnknownAcs`]: show an error page, and send the browser nowhere. [`EndpointSelectionError::UnsupportedBinding`]: the answer
-    /// `UnsupportedBinding` goes to the endpoint that an empty wish gets, if there is one.
+    /// On [`EndpointSelectionError::UnknownAcs`], show an error page and do not redirect. On
+    /// [`EndpointSelectionError::UnsupportedBinding`], send the status `UnsupportedBinding` to the
+    /// default ACS, if there is one.
     pub fn select_acs(
         &self,
         requested: RequestedAcs<'_>,
@@ -75,11 +78,11 @@ impl ServiceProvider {
             .ok_or(EndpointSelectionError::UnsupportedBinding)
     }
 
-    /// The same for a client that is no browser, and takes the response to an entry with the binding [`PAOS`].
+    /// Selects the ACS for an ECP client, which needs the [`PAOS`] binding.
     ///
     /// # Errors
     ///
-    /// [`EndpointSelectionError::UnknownAcs`] and [`EndpointSelectionError::NoPaosAcs`].
+    /// [`EndpointSelectionError::UnknownAcs`] or [`EndpointSelectionError::NoPaosAcs`].
     pub fn select_ecp_acs(
         &self,
         requested: RequestedAcs<'_>,
@@ -88,7 +91,7 @@ impl ServiceProvider {
             .ok_or(EndpointSelectionError::NoPaosAcs)
     }
 
-    /// The preferred entry with this binding among those that the request names.
+    /// Returns the preferred entry with this binding among those that match the request.
     fn find_acs(
         &self,
         requested: RequestedAcs<'_>,
@@ -110,12 +113,12 @@ impl ServiceProvider {
         Ok(candidates.min_by_key(|consumer| default_rank(consumer.is_default)))
     }
 
-    /// Chooses where logout messages go: the preferred binding if the service has it, or else HTTP-Redirect before
-    /// HTTP-POST, because some services refuse a posted answer.
+    /// Selects the endpoint for logout messages. Tries the preferred binding, then HTTP-Redirect,
+    /// and HTTP-POST last, because some SPs reject a posted response.
     ///
     /// # Errors
     ///
-    /// [`EndpointSelectionError::NoLogoutService`]: the service cannot be told.
+    /// [`EndpointSelectionError::NoLogoutService`] if the SP has no such endpoint.
     pub fn logout_service(
         &self,
         preferred: Option<&str>,
@@ -128,7 +131,6 @@ impl ServiceProvider {
 }
 
 impl AssertionConsumer {
-    /// Whether responses can be sent there at all.
     pub(super) fn has_supported_binding(&self) -> bool {
         [POST, PAOS].contains(&self.binding.as_str())
     }
@@ -157,13 +159,14 @@ impl SamlEndpoint {
         })
     }
 
-    /// Where the answer to a message from here goes.
+    /// Returns the URL to send responses to.
     pub fn response_url(&self) -> &str {
         self.response_location.as_deref().unwrap_or(&self.location)
     }
 }
 
-/// The place of an entry by its `isDefault`. Of several in one place, the first counts.
+/// Ranks an entry by its `isDefault` attribute. The first entry with the lowest rank is the
+/// default.
 pub(super) fn default_rank(is_default: Option<bool>) -> u8 {
     match is_default {
         Some(true) => 0,
@@ -172,7 +175,7 @@ pub(super) fn default_rank(is_default: Option<bool>) -> u8 {
     }
 }
 
-/// Checks a URL that a browser will be sent to: `javascript:` would run as our own page.
+/// Validates a URL that browsers will be sent to. A `javascript:` URL would run in our origin.
 pub(super) fn parse_web_url(text: &str, name: &'static str) -> Result<String, MetadataError> {
     let text = text.trim();
     if Url::parse_web(text).is_some()

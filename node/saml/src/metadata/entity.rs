@@ -7,12 +7,12 @@ use super::{METADATA, MetadataError, TrustPolicy};
 use crate::keys::Certificate;
 use crate::xml::{Element, canonicalize};
 
-/// Returns the entity with this id as a document of its own. The text must be valid `now`, and signed by one of `certificates`
-/// if there are some.
+/// Returns the entity with this id as a standalone document. The metadata must be valid at `now`,
+/// and signed by one of `certificates` if those are given.
 ///
 /// # Errors
 ///
-/// Nothing of the text can be used, or it has the entity twice.
+/// Fails if the metadata is rejected, or contains the entity twice.
 pub fn find_entity(
     text: &[u8],
     (certificates, now): (Option<&[Certificate]>, Timestamp),

@@ -1,4 +1,4 @@
-//! What the metadata of services and of identity providers have in common: keys, names, lists.
+//! Parses the elements that SP and IdP metadata have in common, such as keys and names.
 
 use super::{
     ENTITY_ATTRIBUTES, EntityAttributes, LocalizedStrings, METADATA, MetadataError, UI, XML, ui,
@@ -10,20 +10,20 @@ use crate::xml::{Element, Namespace, parse_bool};
 
 const CERTIFICATE: &str = "X509Certificate";
 
-/// Most elements of one kind that are read of an entity.
+/// The limit on elements of one kind in an entity.
 const MAX_LIST_LEN: usize = 1_000;
-/// The same for certificates: each is tried for every signature.
+/// Lower, because verifying a signature may try every certificate.
 const MAX_CERTIFICATES: usize = 96;
 
-/// Reads the parts of an entity. One that is wrong costs only itself.
+/// Parses the children of an entity, skipping and recording invalid ones.
 #[derive(Default)]
 pub(super) struct EntityParser {
-    /// What could not be read, by the name of its element.
+    /// The name of each skipped element, with the error.
     pub(super) skipped: Vec<(&'static str, MetadataError)>,
 }
 
 impl EntityParser {
-    /// Reads the children of one name.
+    /// Parses all children with this name.
     pub(super) fn parse_children<'a, T>(
         &mut self,
         parent: &'a Element,
@@ -42,12 +42,12 @@ impl EntityParser {
                 Err(error) => self.skipped.push((name, error)),
             }
         }
-        // Federations have thousands of services.
+        // Save memory, because federations have thousands of SPs.
         items.shrink_to_fit();
         items
     }
 
-    /// The certificates for signatures, and those for encryption.
+    /// Returns the signing certificates and the encryption recipients.
     pub(super) fn certificates(
         &mut self,
         role: &Element,
@@ -75,7 +75,7 @@ impl EntityParser {
                     continue;
                 }
             };
-            // Most services name one certificate twice, once for each use.
+            // Most SPs list the same certificate once for each use. Share the memory.
             let encrypting = encryption.iter().map(|recipient| &recipient.certificate);
             let mut existing = signing.iter().chain(encrypting);
             let existing = existing.find(|existing| **existing == certificate).cloned();
@@ -92,7 +92,8 @@ impl EntityParser {
         (signing, encryption)
     }
 
-    /// What the entity calls itself, or else those who run it.
+    /// Returns the entity's display names, falling back to the service name and then the
+    /// organization.
     pub(super) fn display_names(
         &mut self,
         entity: &Element,
@@ -143,13 +144,14 @@ impl EntityParser {
     }
 }
 
-/// Whether a `KeyDescriptor` has this `use`. Without one it serves both.
+/// Returns whether a `KeyDescriptor` is restricted to this `use`. Without that attribute, the key
+/// has both uses.
 pub(super) fn is_only_for(key: &Element, usage: &str) -> bool {
     key.trimmed_attribute("use")
         .is_some_and(|value| value.eq_ignore_ascii_case(usage))
 }
 
-/// Who decrypts with the key of a `KeyDescriptor`.
+/// Combines a certificate with the algorithms that its `KeyDescriptor` lists.
 fn parse_recipient(key: &Element, certificate: Certificate) -> EncryptionRecipient {
     let methods = key.children(METADATA, "EncryptionMethod");
     let methods = methods.filter_map(|method| {
@@ -165,16 +167,16 @@ pub(super) fn owned_text(element: &Element) -> Result<String, MetadataError> {
     Ok(element.text()?.to_owned())
 }
 
-/// An attribute that is false if it is absent, or says neither yes nor no.
+/// An absent or invalid attribute is false.
 pub(super) fn bool_attribute(element: &Element, name: &str) -> bool {
     element.attribute(name).and_then(parse_bool) == Some(true)
 }
 
-/// The first role of this name that speaks SAML 2.
+/// Returns the first role with this name that supports SAML 2.
 pub(super) fn find_saml2_role<'a>(entity: &'a Element, name: &'static str) -> Option<&'a Element> {
     entity.children(METADATA, name).find(|role| {
         let protocols = role.trimmed_attribute("protocolSupportEnumeration");
-        // People who write metadata by hand forget it.
+        // Handwritten metadata often omits the attribute.
         protocols.is_none_or(|list| {
             list.split_ascii_whitespace()
                 .any(|protocol| protocol.eq_ignore_ascii_case(PROTOCOL.uri))

@@ -1,8 +1,9 @@
-//! Why metadata is refused.
+//! Metadata errors.
 
 use crate::{keys, signature, xml};
 
-/// Messages name elements and attributes, never their contents.
+/// Why metadata is rejected. The messages name elements and attributes, but never quote their
+/// content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
     #[error(transparent)]

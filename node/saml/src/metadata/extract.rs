@@ -1,4 +1,4 @@
-//! Makes the metadata of a federation shorter: what only identity providers and people need is left out.
+//! Reduces a federation's metadata to the parts that describe SPs.
 
 use super::document::{for_each_sp_chunk, is_non_sp_entity};
 use super::{METADATA, MetadataError, MetadataValidity, TrustPolicy, UI, ui};
@@ -7,7 +7,7 @@ use crate::namespace::SIGNATURE;
 use crate::xml::Element;
 use jiff::Timestamp;
 
-/// The parts of an entity that no service provider is read from.
+/// The children of an entity that are not needed to parse an SP.
 const UNNEEDED_ELEMENTS: [&str; 8] = [
     "AdditionalMetadataLocation",
     "AffiliationDescriptor",
@@ -19,23 +19,25 @@ const UNNEEDED_ELEMENTS: [&str; 8] = [
     "RoleDescriptor",
 ];
 
-/// What an extract does not say itself.
+/// Properties of the document from which an extract was made.
 #[derive(Clone, Debug)]
 pub struct ExtractInfo {
     pub validity: MetadataValidity,
-    /// When the publisher made the longer text.
+    /// When the original was published.
     pub issued_at: Option<Timestamp>,
-    /// Who signed the longer text, if [`TrustPolicy`] demands a signature.
+    /// The signer of the original, if [`TrustPolicy`] requires a signature.
     pub signer: Option<Certificate>,
 }
 
-/// Checks metadata like [`read`](super::read), and gives what it says about service providers to `take`, in parts.
+/// Validates metadata like [`read`](super::read), and passes the parts about SPs to `write` in
+/// chunks.
 ///
-/// Together they are metadata in which [`read`](super::read) finds the same. It has no signature.
+/// The concatenated chunks are unsigned metadata, in which [`read`](super::read) finds the same
+/// SPs.
 ///
 /// # Errors
 ///
-/// Nothing of the text can be used, and nothing that `take` got.
+/// Fails if the metadata is rejected. The caller must then discard the chunks.
 pub fn extract(
     text: &[u8],
     trust: &TrustPolicy<'_>,
@@ -52,7 +54,7 @@ pub fn extract(
     })
 }
 
-/// Whether no service provider is read from an element.
+/// Returns whether an element is irrelevant to parsing SPs.
 pub(super) fn is_unneeded(element: &Element) -> bool {
     is_non_sp_entity(element)
         || UNNEEDED_ELEMENTS

@@ -1,4 +1,5 @@
-//! What an entity inherits from the `EntitiesDescriptor` groups around it: validity, registrar and entity attributes.
+//! Tracks what entities inherit from enclosing `EntitiesDescriptor` groups: validity, registrar and
+//! entity attributes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,24 +10,26 @@ use super::entity_parser::EntityParser;
 use super::{EntityAttributes, METADATA, MetadataError, MetadataValidity};
 use crate::xml::{Element, XmlLimits};
 
-/// What the groups around an entity say about it.
+/// The properties that an entity inherits from its groups.
 #[derive(Clone)]
 pub(super) struct GroupContext {
     pub(super) validity: Result<MetadataValidity, MetadataError>,
     pub(super) registrar: Option<String>,
-    /// Of each group that has some, the nearest first. Thousands of entities share them.
+    /// One entry per group that has attributes, innermost first. Thousands of entities may share
+    /// them.
     pub(super) attributes: Vec<Arc<EntityAttributes>>,
 }
 
-/// Finds the entities in the pieces of one document.
+/// Walks the entities in the chunks of one document.
 #[derive(Default)]
 pub(super) struct GroupWalker {
-    /// The last group at each depth: a piece repeats only the tags of the groups that it continues.
+    /// The last group at each depth. A chunk that continues a group repeats only its tag.
     open: BTreeMap<usize, GroupContext>,
 }
 
 impl GroupWalker {
-    /// Gives each entity of the next piece to `take`. A mistake in a group costs only what is in it.
+    /// Calls `visitor` for each entity in the next chunk. An error in a group affects only that
+    /// group's entities.
     pub(super) fn visit(
         &mut self,
         chunk: &MetadataChunk,
@@ -46,7 +49,7 @@ impl GroupWalker {
         )
     }
 
-    /// `continued` is as in [`MetadataChunk`], from this element on.
+    /// `continued` is as in [`MetadataChunk`], but relative to this element.
     fn descend(
         &mut self,
         element: &Element,

@@ -1,4 +1,4 @@
-//! The metadata of the identity provider. Equal values give equal bytes, so that all nodes publish the same document.
+//! Writes our IdP metadata. The output is deterministic, so all nodes publish the same document.
 
 use super::{LocalizedStrings, METADATA, SamlEndpoint, UI, XML, scope};
 use crate::keys::Certificate;
@@ -6,43 +6,46 @@ use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
 use crate::xml::{self, CanonicalXml, Namespace, XmlAttributes, XmlLimits, XmlWriter};
 
 const ALGORITHM: Namespace = Namespace::new("alg", "urn:oasis:names:tc:SAML:metadata:algsupport");
-/// Of `Scope`.
+/// The namespace of `Scope`.
 pub const SCOPE: Namespace = Namespace::new("shibmd", "urn:mace:shibboleth:metadata:1.0");
-/// Of `EntityAttributes`.
+/// The namespace of `EntityAttributes`.
 pub const ENTITY_ATTRIBUTES: Namespace =
     Namespace::new("mdattr", "urn:oasis:names:tc:SAML:metadata:attribute");
-/// Of the `contactType` that marks a security contact.
+/// The namespace of the `contactType` that marks a security contact.
 pub const REFEDS: Namespace = Namespace::new("remd", "http://refeds.org/metadata");
 
-/// The value of this `contactType`.
+/// The REFEDS `contactType` of a security contact.
 pub const SECURITY_CONTACT: &str = "http://refeds.org/metadata/contactType/security";
-/// The entity attribute with the categories whose services get their attributes.
+/// The entity attribute that lists the entity categories that an IdP supports.
 pub const CATEGORY_SUPPORT: &str = "http://macedir.org/entity-category-support";
-/// The entity attribute with the rules that an institution follows.
+/// The entity attribute that lists an institution's assurance certifications.
 pub const CERTIFICATION: &str = "urn:oasis:names:tc:SAML:attribute:assurance-certification";
-/// Its values for the versions of Sirtfi. Who follows the second also names the first.
+/// The certifications for the two versions of Sirtfi. An entity that asserts version 2 also asserts
+/// version 1.
 pub const SIRTFI: [&str; 2] = ["https://refeds.org/sirtfi", "https://refeds.org/sirtfi2"];
 
 pub(super) const URI_NAME_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
-/// What services may sign with. Some take the first entry that they know, so nothing weaker stands here.
+/// The algorithms that SPs may sign with. Some use the first one they know, so nothing weaker is
+/// listed.
 const SIGNING_METHODS: [&str; 2] = [
     "http://www.w3.org/2001/04/xmldsig-more#rsa-sha256",
     "http://www.w3.org/2001/04/xmldsig-more#ecdsa-sha256",
 ];
 
-/// What the identity provider says about itself. Lists keep their order.
+/// The content of our IdP metadata. Lists are written in the given order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalIdpMetadata {
     pub entity_id: String,
-    /// The domains that may stand behind the `@` of people's attributes.
+    /// The domains that may follow the `@` in scoped attributes.
     pub scopes: Vec<String>,
     pub want_requests_signed: bool,
-    /// A page for people whose sign-in has failed at a service.
+    /// A help page for users whose login failed at an SP.
     pub error_url: Option<String>,
-    /// The certificates of all keys that sign, or that soon will.
+    /// The certificates of the current and upcoming signing keys.
     pub signing: Vec<Certificate>,
-    /// Services that find one encrypt the names in their logout requests. Leave it empty if nobody decrypts them.
+    /// If there is one, SPs encrypt the `NameID` in logout requests. Leave this empty unless they
+    /// can be decrypted.
     pub encryption: Vec<Certificate>,
     pub logout_services: Vec<SamlEndpoint>,
     pub name_id_formats: Vec<String>,
@@ -52,7 +55,7 @@ pub struct LocalIdpMetadata {
     pub descriptions: LocalizedStrings,
     pub information_urls: LocalizedStrings,
     pub privacy_urls: LocalizedStrings,
-    /// Each with its language, unless it is for all.
+    /// Each logo with its language, or `None` for all languages.
     pub logos: Vec<(Option<String>, Logo)>,
     /// The values of [`CATEGORY_SUPPORT`].
     pub categories: Vec<String>,
@@ -62,7 +65,7 @@ pub struct LocalIdpMetadata {
     pub contacts: Vec<ContactPerson>,
 }
 
-/// The picture that services show beside the name.
+/// The image that is shown next to an entity's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logo {
     pub url: String,
@@ -71,7 +74,7 @@ pub struct Logo {
     pub height: u32,
 }
 
-/// Who runs an entity. The schema demands at least one text of each kind.
+/// The organization that operates an entity. The schema requires at least one value in each field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Organization {
     pub names: LocalizedStrings,
@@ -79,7 +82,7 @@ pub struct Organization {
     pub urls: LocalizedStrings,
 }
 
-/// Somebody to write to.
+/// A contact for an entity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContactPerson {
     pub kind: ContactKind,
@@ -88,7 +91,7 @@ pub struct ContactPerson {
     pub email: String,
 }
 
-/// What a contact is for.
+/// The role of a contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContactKind {
     Technical,
@@ -210,7 +213,7 @@ impl ContactPerson {
             ContactKind::Technical => with_type("technical"),
             ContactKind::Support => with_type("support"),
             ContactKind::Administrative => with_type("administrative"),
-            // The schema of SAML has no type for it.
+            // The SAML schema has no type for security contacts.
             ContactKind::Security => {
                 with_type("other").with_ns(REFEDS, "contactType", SECURITY_CONTACT)
             }
@@ -235,7 +238,7 @@ impl SamlEndpoint {
     }
 }
 
-/// Writes those entity attributes that have values.
+/// Skips attributes without values.
 pub(super) fn write_entity_attributes(extensions: &mut XmlWriter, entries: &[(&str, &[String])]) {
     if entries.iter().all(|(_, values)| values.is_empty()) {
         return;
@@ -264,7 +267,7 @@ pub(super) fn write_localized(
     }
 }
 
-/// `methods` are the algorithms that others may encrypt with.
+/// `methods` are the encryption algorithms to advertise for the key.
 pub(super) fn write_key_descriptor(
     writer: &mut XmlWriter,
     usage: &str,
@@ -283,7 +286,8 @@ pub(super) fn write_key_descriptor(
     });
 }
 
-/// The domains in the metadata of an identity provider, whose attributes applications take from nobody else.
+/// Returns the scopes that an IdP's metadata declares. SPs accept attributes in these domains only
+/// from that IdP.
 #[must_use]
 pub fn parse_scopes(text: &str) -> Vec<String> {
     let Ok(entity) = xml::parse(text.as_bytes(), &XmlLimits::METADATA) else {

@@ -1,4 +1,4 @@
-//! Our metadata as a service of other identity providers. Equal values give equal bytes, so that all nodes publish the
+//! Writes our SP metadata, for external IdPs. The output is deterministic, so all nodes publish the
 //! same document.
 
 use super::identity_provider::{
@@ -11,24 +11,24 @@ use crate::keys::{Certificate, KeyKind};
 use crate::namespace::PROTOCOL;
 use crate::xml::{CanonicalXml, Namespace, XmlWriter};
 
-/// Its URI is also the binding.
+/// The namespace URI is also the binding.
 const DISCOVERY: Namespace = Namespace::new(
     "idpdisc",
     "urn:oasis:names:tc:SAML:profiles:SSO:idp-discovery-protocol",
 );
 const SUBJECT_ID_REQUIREMENT: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";
 
-/// What we say about ourselves to identity providers. Lists keep their order.
+/// The content of our SP metadata. Lists are written in the given order.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalSpMetadata<'a> {
     pub entity_id: &'a str,
-    /// The URL that takes responses, by HTTP-POST.
+    /// Receives responses by HTTP-POST.
     pub acs_url: &'a str,
-    /// The URL that takes messages about logout, by HTTP-Redirect and HTTP-POST.
+    /// Receives logout messages by HTTP-Redirect and HTTP-POST.
     pub logout_url: &'a str,
-    /// Where a discovery service may send people back to.
+    /// The return URL for a discovery service.
     pub discovery_response: Option<&'a str>,
-    /// All are for signatures, those with an RSA key also for encryption.
+    /// All are published for signing, and those with an RSA key also for encryption.
     pub certificates: &'a [Certificate],
     pub display_names: &'a LocalizedStrings,
     /// The identifier that we ask for: `subject-id`, `pairwise-id`, `any` or `none`.
@@ -121,7 +121,7 @@ impl LocalSpMetadata<'_> {
         if self.requested_attributes.is_empty() {
             return;
         }
-        // The schema demands a name.
+        // The schema requires a name.
         let fallback = LocalizedStrings::from([("en".to_owned(), self.entity_id.to_owned())]);
         let names = if self.display_names.is_empty() {
             &fallback

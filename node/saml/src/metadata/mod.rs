@@ -1,10 +1,13 @@
-//! SAML metadata: what services say about themselves, and what the identity provider says.
+//! Parses and writes SAML metadata.
 //!
-//! - [`read`] takes the text of a publisher, about one service or a whole federation, and returns the services that the
-//!   caller wants. [`TrustPolicy`] says what makes the text acceptable. [`extract()`] makes it shorter.
-//! - [`ServiceProvider`] is one service, and chooses where a message to it goes.
-//! - [`LocalIdpMetadata`] writes our own metadata, and [`entity()`] finds the copy that a federation has of it.
-//! - Where we are the service, [`parse_identity_providers`] reads who signs people in, and [`LocalSpMetadata`] writes our metadata.
+//! - [`read`] parses the metadata of one SP or of a federation, and returns the SPs that the caller
+//!   selects. [`TrustPolicy`] has the conditions for accepting it. [`extract()`] reduces it to the
+//!   parts about SPs.
+//! - [`ServiceProvider`] describes one SP, and selects the endpoint for a message to it.
+//! - [`LocalIdpMetadata`] writes our IdP metadata, and [`find_entity`] finds a federation's copy of
+//!   it.
+//! - For the SP role, [`parse_identity_providers`] parses the external IdPs, and
+//!   [`LocalSpMetadata`] writes our SP metadata.
 
 mod chunks;
 mod document;
@@ -47,7 +50,7 @@ use std::collections::BTreeMap;
 
 use crate::xml::{self, Namespace, XmlLimits};
 
-/// Texts by their language, such as `en`.
+/// Translations of a text, by language tag such as `en`.
 pub type LocalizedStrings = BTreeMap<String, String>;
 
 /// The values of entity attributes by their name.
@@ -57,7 +60,7 @@ pub const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.
 pub const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
 pub const XML: Namespace = Namespace::new("xml", "http://www.w3.org/XML/1998/namespace");
 
-/// The entity id in the metadata of a single entity, whatever its role.
+/// Returns the entity id from the metadata of a single entity of any role.
 #[must_use]
 pub fn entity_id(text: &str) -> Option<String> {
     let entity = xml::parse(

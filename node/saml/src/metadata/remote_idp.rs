@@ -1,4 +1,4 @@
-//! The identity providers that we send people to, as their metadata describes them.
+//! Parses the metadata of external IdPs.
 
 use std::collections::BTreeMap;
 
@@ -19,47 +19,46 @@ use crate::xml::{Element, to_single_line};
 const ENTITY_CATEGORY: &str = "http://macedir.org/entity-category";
 const HIDE_FROM_DISCOVERY: &str = "http://refeds.org/category/hide-from-discovery";
 
-/// The standard's limit for an entity id, in bytes.
+/// The standard's limit for an entity id.
 const MAX_ENTITY_ID_BYTES: usize = 1_024;
-/// A longer name is cut, in characters.
+/// Longer display names are truncated.
 const MAX_NAME_CHARS: usize = 200;
-/// Longest mail address, in bytes.
 const MAX_EMAIL_BYTES: usize = 254;
 
 /// An entity with an `IDPSSODescriptor` for SAML 2.
 #[derive(Clone, Debug)]
 pub struct RemoteIdp {
     pub entity_id: String,
-    /// The earliest end that the entity, its role and the groups around it have.
+    /// The earliest `validUntil` of the entity, its role and its groups.
     pub valid_until: Option<Timestamp>,
-    /// At least one.
+    /// The signing certificates. There is at least one.
     pub signing: Vec<Certificate>,
     /// At least one. All have the binding HTTP-Redirect or HTTP-POST.
     pub sso_services: Vec<SamlEndpoint>,
     /// All have the binding HTTP-Redirect or HTTP-POST.
     pub logout_services: Vec<SamlEndpoint>,
     pub wants_signed_requests: bool,
-    /// What it calls itself, or else its organization. Each is one line.
+    /// The names of the IdP, or else of its organization. Each is a single line.
     pub display_names: LocalizedStrings,
-    /// The `mailto:` URL of its support, or else of its technical contact.
+    /// The `mailto:` URL of the support contact, or else of the technical contact.
     pub contact: Option<String>,
-    /// The categories that it is in or supports, and its certifications.
+    /// The entity categories that the IdP belongs to or supports, and its certifications.
     ///
-    /// *Security*: they are worth something only in metadata whose signature was checked.
+    /// *Security*: trust these only if the metadata's signature was verified.
     pub categories: Vec<String>,
-    /// Whether lists to choose from shall leave it out.
+    /// Whether to omit the IdP from discovery lists.
     pub is_hidden: bool,
     scopes: IdpScopes,
 }
 
-/// Reads the identity providers in the metadata of one entity or of a federation, in the order of their ids.
+/// Parses the IdPs in the metadata of one entity or of a federation, sorted by entity id.
 ///
-/// The text must be valid `now`, and signed by one of `certificates` unless that is `None`. In a group, an entity that
-/// cannot be used is left out, and so is an id that stands there twice.
+/// The metadata must be valid at `now`, and signed by one of `certificates` if those are given. In
+/// a group, unusable entities and duplicate ids are skipped.
 ///
 /// # Errors
 ///
-/// Nothing of the text can be used, or its single entity is no identity provider that can.
+/// Fails if the metadata is rejected, or its only entity is not a usable IdP.
 pub fn parse_identity_providers(
     text: &[u8],
     certificates: Option<&[Certificate]>,
@@ -86,7 +85,7 @@ pub fn parse_identity_providers(
         .collect()
 }
 
-/// All entities by their id, whatever their role.
+/// Includes entities of all roles.
 type EntitiesById = BTreeMap<String, Result<RemoteIdp, MetadataError>>;
 
 fn collect_entity(
@@ -98,7 +97,7 @@ fn collect_entity(
     if entities.len() == MAX_ENTITIES {
         return Err(MetadataError::TooMany("EntityDescriptor"));
     }
-    // Taking one of two would let whoever comes first replace the other.
+    // Reject both duplicates, so that one entity cannot take over another's id.
     entities
         .entry(
             element
@@ -112,12 +111,12 @@ fn collect_entity(
 }
 
 impl RemoteIdp {
-    /// Whether its metadata declares a `shibmd:Scope`, usable or not.
+    /// Returns whether the metadata declares a `shibmd:Scope`, valid or not.
     pub fn has_scopes(&self) -> bool {
         !self.scopes.is_empty()
     }
 
-    /// Whether it may name people with this domain behind the `@`. Upper and lower case do not matter.
+    /// Returns whether the IdP may assert values in this scope. The comparison ignores case.
     pub fn owns_scope(&self, scope: &str) -> bool {
         self.scopes.contains(scope)
     }
@@ -181,7 +180,7 @@ impl RemoteIdp {
     }
 }
 
-/// The first plain mail address of a contact of this type, as a URL.
+/// Returns the first well-formed email address of a contact of this type, as a URL.
 fn find_contact(parents: [&Element; 2], kind: &str) -> Option<String> {
     let contacts = parents
         .into_iter()
@@ -190,7 +189,7 @@ fn find_contact(parents: [&Element; 2], kind: &str) -> Option<String> {
     let mut addresses = contacts.flat_map(|contact| contact.children(METADATA, "EmailAddress"));
     addresses.find_map(|address| {
         let text = address.text().ok()?;
-        // Many leave out the scheme.
+        // The scheme is often missing.
         let address = text.strip_prefix("mailto:").unwrap_or(text);
         let (name, domain) = address.split_once('@')?;
         let is_allowed = |c: char| c.is_alphanumeric() || "+-._'".contains(c);

@@ -1,4 +1,4 @@
-//! The domains that an identity provider may name behind the `@` of people's attributes.
+//! The scopes of an IdP: the domains that it may put after the `@` in attribute values.
 
 use std::sync::OnceLock;
 
@@ -8,23 +8,24 @@ use super::entity_parser::bool_attribute;
 use super::{METADATA, SCOPE};
 use crate::xml::Element;
 
-/// Longest domain, and longest regular expression, in bytes.
+/// Applies to both domains and regular expressions.
 const MAX_SCOPE_BYTES: usize = 255;
-/// Most regular expressions of one identity provider. Further ones match nothing.
+/// The limit per IdP. Further patterns are ignored.
 const MAX_PATTERNS: usize = 16;
-/// Most memory of one regular expression, in bytes.
+/// The memory limit of one regular expression.
 const MAX_COMPILED_BYTES: usize = 256 * 1024;
 
 /// All `shibmd:Scope` of one identity provider.
 #[derive(Clone, Debug, Default)]
 pub(super) struct IdpScopes {
     domains: Vec<String>,
-    /// Each is compiled at its first use: most members of a federation never send anybody.
+    /// Compiled on first use, because most IdPs of a federation are never used.
     patterns: Vec<(String, OnceLock<Option<Regex>>)>,
 }
 
 impl IdpScopes {
-    /// A broken scope stays, and matches nothing. Without it, the provider would look like one that declares none.
+    /// An invalid scope is kept and matches nothing. If it were dropped, the IdP could appear to
+    /// declare no scopes.
     pub(super) fn parse(parents: [&Element; 2]) -> Self {
         let mut scopes = Self::default();
         for scope in parents.into_iter().flat_map(scope_elements) {
@@ -57,20 +58,20 @@ impl IdpScopes {
     }
 }
 
-/// The `Scope` elements of an entity or a role.
+/// Returns the `Scope` elements of an entity or a role.
 pub(super) fn scope_elements(parent: &Element) -> impl Iterator<Item = &Element> {
     let extensions = parent.children(METADATA, "Extensions");
     extensions.flat_map(|extensions| extensions.children(SCOPE, "Scope"))
 }
 
-/// An expression that must match the whole domain.
+/// Compiles a pattern so that it must match the whole domain.
 fn compile(pattern: &str) -> Option<Regex> {
     if pattern.len() > MAX_SCOPE_BYTES {
         return None;
     }
     let build = |pattern: &str| {
         let mut builder = RegexBuilder::new(pattern);
-        // Unicode takes the Kelvin sign for a K.
+        // Unicode case folding would treat the Kelvin sign as K.
         builder.unicode(false).case_insensitive(true);
         builder
             .size_limit(MAX_COMPILED_BYTES)
@@ -78,7 +79,7 @@ fn compile(pattern: &str) -> Option<Regex> {
             .build()
             .ok()
     };
-    // With parentheses that do not pair, it could leave the anchors.
+    // Compile it alone first, because unbalanced parentheses could escape the anchors.
     build(pattern)?;
     build(&format!(r"\A(?:{pattern})\z"))
 }

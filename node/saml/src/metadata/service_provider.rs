@@ -1,4 +1,4 @@
-//! One service, as its metadata describes it.
+//! Parses the metadata of one SP.
 
 use std::sync::Arc;
 
@@ -24,50 +24,51 @@ const ATTRIBUTE_SERVICE_ELEMENT: &str = "AttributeConsumingService";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceProvider {
     pub entity_id: String,
-    /// The shortest that the entity, its role and the groups around it have.
+    /// The shortest validity of the entity, its role and its groups.
     pub validity: MetadataValidity,
     /// At least one.
     pub consumers: Vec<AssertionConsumer>,
     pub logout_services: Vec<SamlEndpoint>,
     /// In the order of preference.
     pub name_id_formats: Vec<String>,
-    /// Verify what the service signs.
+    /// The certificates that verify the SP's signatures.
     pub signing: Vec<Certificate>,
-    /// Encrypt for the service. All are RSA.
+    /// The SP's encryption keys. All are RSA.
     pub encryption: Vec<EncryptionRecipient>,
     /// Whether the metadata has a key for encryption, usable or not.
     pub has_encryption_key: bool,
-    /// `AuthnRequestsSigned`, if there is a key to verify with: a request without a signature is not from this service.
+    /// Whether unsigned requests must be rejected: `AuthnRequestsSigned` is set, and there is a
+    /// signing key.
     pub requests_signed: bool,
     pub want_assertions_signed: bool,
     /// Empty if the metadata has none.
     pub display_names: LocalizedStrings,
-    /// What the service is for. Each is one line of about 1,000 characters at most.
+    /// Each is a single line of at most about 1,000 characters.
     pub descriptions: LocalizedStrings,
-    /// Where it says what it does with people's data. All are http or https addresses.
+    /// The privacy statement. All URLs are http or https.
     pub privacy_urls: LocalizedStrings,
-    /// Where it says more about itself. All are http or https addresses.
+    /// A page about the SP. All URLs are http or https.
     pub information_urls: LocalizedStrings,
-    /// At most four. Each address is https, or `data:` with a PNG, GIF, JPEG or WebP of at most 16 KiB.
+    /// At most four. Each URL is https, or `data:` with a PNG, GIF, JPEG or WebP of at most 16 KiB.
     pub logos: Vec<Logo>,
-    /// Who has registered it: the `registrationAuthority` of the entity, or else of the nearest group around it.
+    /// The `registrationAuthority` of the entity, or else of its innermost group that has one.
     ///
-    /// *Security*: like a category, it is worth something only in metadata whose signature was checked.
+    /// *Security*: like a category, trust it only if the metadata's signature was verified.
     pub registrar: Option<String>,
-    /// What the default `AttributeConsumingService` asks for.
+    /// The attributes of the default `AttributeConsumingService`.
     pub requested_attributes: Vec<RequestedAttribute>,
-    /// What the others ask for, by their index.
+    /// The attributes of each other `AttributeConsumingService`, with its index.
     pub other_attribute_sets: Vec<(u16, Vec<RequestedAttribute>)>,
-    /// Its own, for example the categories of `http://macedir.org/entity-category`. Decisions use
-    /// [`entity_attribute`](Self::entity_attribute).
+    /// The entity's own attributes, such as `http://macedir.org/entity-category`. For policy
+    /// decisions, use [`entity_attribute`](Self::entity_attribute).
     pub entity_attributes: EntityAttributes,
-    /// Those of the groups around it, the nearest first.
+    /// The attributes of the enclosing groups, innermost first.
     pub group_attributes: Vec<Arc<EntityAttributes>>,
-    /// The parts of the metadata that are wrong or unsupported, and why. The service goes without them.
+    /// Describes the invalid or unsupported elements that were ignored.
     pub skipped: Vec<String>,
 }
 
-/// An attribute of people that a service asks for.
+/// A user attribute that an SP requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedAttribute {
     pub name: String,
@@ -75,23 +76,24 @@ pub struct RequestedAttribute {
     pub name_format: Option<String>,
     pub friendly_name: Option<String>,
     pub is_required: bool,
-    /// The only values that the service wants; empty for all.
+    /// The requested values. Empty for all values.
     pub values: Vec<String>,
 }
 
-/// What the metadata of a service says about encryption, without the keys.
+/// A summary of an SP's encryption metadata, without the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EncryptionSupport {
-    /// Whether it has a key for encryption, usable or not.
+    /// Whether the SP has an encryption key, usable or not.
     pub has_key: bool,
-    /// Whether it asks for encrypted assertions.
+    /// Whether the SP requests encrypted assertions.
     pub is_requested: bool,
     /// The ciphers that work with one of its keys.
     pub ciphers: [Option<AssertionCipher>; AssertionCipher::ALL.len()],
 }
 
 impl RequestedAttribute {
-    /// Whether the service wants this value. Letter case does not matter, as for most attributes of a directory.
+    /// Returns whether the SP requests this value. Case is ignored, as for most directory
+    /// attributes.
     pub fn accepts_value(&self, value: &str) -> bool {
         self.values.is_empty()
             || self
@@ -109,12 +111,12 @@ impl ServiceProvider {
         "http://shibboleth.net/ns/profiles/saml2/sso/browser/signResponses";
     pub const ENCRYPT_ASSERTIONS: &str = "http://shibboleth.net/ns/profiles/encryptAssertions";
 
-    /// The values of an entity attribute: those of the entity, then those of the groups around it.
+    /// Returns the values of an entity attribute: first the entity's own, then those of its groups.
     pub fn entity_attribute<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a String> {
         self.entity_attribute_lists(name).flatten()
     }
 
-    /// What an entity attribute says, if it is there and a truth value. The entity takes precedence over its groups.
+    /// Returns a boolean entity attribute. The entity takes precedence over its groups.
     pub fn entity_flag(&self, name: &str) -> Option<bool> {
         match self.entity_attribute_lists(name).next()?.as_slice() {
             [value] => parse_bool(value),
@@ -128,14 +130,15 @@ impl ServiceProvider {
         maps.filter_map(move |attributes| attributes.get(name))
     }
 
-    /// What a request with this `AttributeConsumingServiceIndex` asks for. Without a known index, the default applies.
+    /// Returns the attributes for an `AttributeConsumingServiceIndex`. An absent or unknown index
+    /// selects the default.
     pub fn requested_attributes_for(&self, index: Option<u16>) -> &[RequestedAttribute] {
         let mut sets = self.other_attribute_sets.iter();
         let selected = sets.find(|(set_index, _)| Some(*set_index) == index);
         selected.map_or(&self.requested_attributes, |(_, set)| set)
     }
 
-    /// Whether and how assertions can be encrypted for it.
+    /// Returns whether and how assertions can be encrypted for this SP.
     pub fn encryption_support(&self) -> EncryptionSupport {
         let usable = |cipher| {
             self.encryption
@@ -149,12 +152,13 @@ impl ServiceProvider {
         }
     }
 
-    /// Reads the canonical text of an element that [`parse_metadata_with`](super::parse_metadata_with) has accepted, with what the service had there
-    /// from the groups around it. Checks no signature and no time.
+    /// Restores an SP from the canonical text of an element that
+    /// [`parse_metadata_with`](super::parse_metadata_with) accepted, and from the properties that
+    /// it inherited. Neither the signature nor the expiry is checked.
     ///
     /// # Errors
     ///
-    /// It is another text.
+    /// Fails if the text is not such an element.
     pub fn from_canonical(
         text: &[u8],
         validity: MetadataValidity,
@@ -170,7 +174,7 @@ impl ServiceProvider {
         Self::parse(&entity, &group, None)
     }
 
-    /// Reads an `EntityDescriptor`. `around` is what the groups say that it is in.
+    /// Parses an `EntityDescriptor`.
     pub(super) fn parse(
         entity: &Element,
         group: &GroupContext,
@@ -221,7 +225,7 @@ impl ServiceProvider {
                 SamlEndpoint::parse,
             ),
             name_id_formats,
-            // Without a key, nobody could meet the demand.
+            // Without a key, no request could satisfy the requirement.
             requests_signed: bool_attribute(role, "AuthnRequestsSigned") && !signing.is_empty(),
             signing,
             encryption,
@@ -253,7 +257,7 @@ impl ServiceProvider {
     }
 }
 
-/// What each `AttributeConsumingService` but the default asks for.
+/// Parses each `AttributeConsumingService` except the default.
 fn parse_other_attribute_sets(
     parser: &mut EntityParser,
     role: &Element,

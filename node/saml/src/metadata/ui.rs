@@ -1,34 +1,28 @@
-//! What a service shows to people beside its name (`mdui:UIInfo`): what it is for, its pages and its logos.
+//! Parses an SP's `mdui:UIInfo`: its description, links and logos.
 //!
-//! Pages of the identity provider show these parts, so each is bounded, and no address can run a script. One that does not
-//! fit is left out without a word: sign-in does not need it.
+//! The IdP's pages display these values, so each has a size limit, and no URL can run a script.
+//! Invalid values are dropped silently, because login does not depend on them.
 
 use super::endpoint::parse_web_url;
 use super::{LocalizedStrings, Logo, METADATA, UI, XML};
 use crate::xml::{Element, to_single_line};
 
-/// Most languages of one text.
 const MAX_LANGUAGES: usize = 40;
-/// Longest language tag, in bytes.
 const MAX_LANGUAGE_TAG_BYTES: usize = 35;
-/// A longer description is cut, in characters.
+/// Longer descriptions are truncated.
 const MAX_DESCRIPTION_CHARS: usize = 1_000;
-/// Longest address, in bytes.
 const MAX_URL_BYTES: usize = 2_000;
-/// Most logos of a service.
 const MAX_LOGOS: usize = 4;
-/// Longest `data:` address of a logo, in bytes.
 const MAX_DATA_URL_BYTES: usize = 16 * 1024;
-/// Without SVG, which can contain scripts.
+/// Excludes SVG, which can contain scripts.
 const IMAGE_TYPES: [&str; 5] = ["png", "gif", "jpeg", "jpg", "webp"];
 
-/// The `UIInfo` elements of a role.
 pub(super) fn ui_infos(role: &Element) -> impl Iterator<Item = &Element> {
     let extensions = role.children(METADATA, "Extensions");
     extensions.flat_map(|extensions| extensions.children(UI, "UIInfo"))
 }
 
-/// What the service is for, each text in one line.
+/// Returns the descriptions, each reduced to a single line.
 pub(super) fn descriptions(role: &Element) -> LocalizedStrings {
     parse_localized(role, "Description", |text| {
         let line = to_single_line(text, MAX_DESCRIPTION_CHARS);
@@ -36,7 +30,7 @@ pub(super) fn descriptions(role: &Element) -> LocalizedStrings {
     })
 }
 
-/// The addresses in the elements of this name.
+/// Returns the URLs in the elements with this name.
 pub(super) fn page_urls(role: &Element, name: &'static str) -> LocalizedStrings {
     parse_localized(role, name, parse_page_url)
 }
@@ -46,7 +40,7 @@ pub(super) fn logos(role: &Element) -> Vec<Logo> {
     logos.filter_map(parse_logo).take(MAX_LOGOS).collect()
 }
 
-/// A logo that a page with TLS can show.
+/// Accepts only logos that an HTTPS page can display.
 pub(super) fn parse_logo(element: &Element) -> Option<Logo> {
     let pixels = |name| element.attribute(name)?.trim().parse().ok();
     let text = element.text().ok()?;
@@ -76,7 +70,7 @@ fn parse_page_url(text: &str) -> Option<String> {
     (text.len() <= MAX_URL_BYTES).then(|| parse_web_url(text, "URL").ok())?
 }
 
-/// A small picture that stands in the address itself.
+/// Accepts a small image in a `data:` URL.
 fn parse_data_url(text: &str) -> Option<String> {
     let (kind, data) = text.strip_prefix("data:image/")?.split_once(";base64,")?;
     if !IMAGE_TYPES.contains(&kind) || text.len() > MAX_DATA_URL_BYTES {

@@ -1,4 +1,4 @@
-//! How long metadata counts, and how long a copy of it may be used before somebody asks again.
+//! The expiry time and cache duration of metadata.
 
 use jiff::civil::date;
 use jiff::fmt::temporal::SpanParser;
@@ -8,7 +8,7 @@ use super::MetadataError;
 use crate::time;
 use crate::xml::Element;
 
-/// `validUntil` and `cacheDuration`. Nothing where the publisher sets no limit.
+/// `validUntil` and `cacheDuration`. `None` means that the publisher sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MetadataValidity {
     pub valid_until: Option<Timestamp>,
@@ -16,13 +16,14 @@ pub struct MetadataValidity {
 }
 
 impl MetadataValidity {
-    /// What an element says, within what the elements around it say.
+    /// Returns an element's validity, capped by the inherited one.
     pub(super) fn parse(element: &Element, inherited: Self) -> Result<Self, MetadataError> {
         let cache = element.attribute("cacheDuration").and_then(|text| {
             let span = SpanParser::new().parse_span(text.trim()).ok()?;
-            // Months and years have no fixed length. Any day will do to count from.
+            // Months and years have no fixed length, so they need a reference date. Any date will
+            // do.
             let duration = span.to_duration(date(2000, 1, 1)).ok()?;
-            // It is only a hint, so a mistake in it costs nothing.
+            // The duration is only a hint, so an invalid one is ignored.
             (!duration.is_negative()).then_some(duration)
         });
         Ok(Self {

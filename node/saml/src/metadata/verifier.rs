@@ -1,4 +1,4 @@
-//! Verifies the signature over a document that is read in pieces.
+//! Verifies the signature of a document that is parsed in chunks.
 
 use aws_lc_rs::digest::Context;
 
@@ -9,19 +9,19 @@ use crate::signature::{
     Sha1Policy, SignatureReference, XmlSignatureError, is_signed, verify_reference,
 };
 
-/// A signature whose maker is known, while the text that it covers is still coming.
+/// Holds a verified `SignedInfo`, and computes the digest of the document that it refers to.
 pub(super) struct StreamingVerifier {
     context: Context,
-    /// The same for the text with comments, which some products sign.
+    /// A second digest that includes comments, which some products sign.
     with_comments: Option<Context>,
     reference: SignatureReference,
     signer: Certificate,
-    /// Whether a piece so far had the signature.
     seen_signature: bool,
 }
 
 impl StreamingVerifier {
-    /// Finds the signature of a text with this first piece. The schema wants it there, and some products append it.
+    /// Finds the document's signature. The schema puts it at the start, in the `first` chunk, but
+    /// some products append it.
     pub(super) fn for_document(
         text: &str,
         first: &MetadataChunk,
@@ -56,7 +56,7 @@ impl StreamingVerifier {
         Err(last_error)
     }
 
-    /// Takes each piece in order, also the first.
+    /// Must be called for every chunk in order, including the first.
     pub(super) fn update(&mut self, chunk: &MetadataChunk) -> Result<(), XmlSignatureError> {
         let signature = chunk.root.child(SIGNATURE, "Signature")?;
         if signature.is_some() && std::mem::replace(&mut self.seen_signature, true) {
@@ -76,7 +76,7 @@ impl StreamingVerifier {
         Ok(())
     }
 
-    /// Returns who signed, if the pieces were the signed document.
+    /// Returns the signer if the digest matches.
     pub(super) fn finish(self) -> Result<Certificate, XmlSignatureError> {
         let mut contexts = std::iter::once(self.context).chain(self.with_comments);
         if contexts.any(|context| context.finish().as_ref() == self.reference.digest) {

@@ -1,4 +1,4 @@
-//! The algorithms by their URIs, and the operations of the cryptographic library behind them.
+//! Maps algorithm URIs to operations of the cryptographic library.
 
 use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA224, SHA256, SHA384, SHA512};
 use aws_lc_rs::signature::{
@@ -15,10 +15,10 @@ pub(super) const RSA_SHA256: &str = "http://www.w3.org/2001/04/xmldsig-more#rsa-
 pub(super) const ECDSA_SHA256: &str = "http://www.w3.org/2001/04/xmldsig-more#ecdsa-sha256";
 pub(super) const DIGEST_SHA256: &str = "http://www.w3.org/2001/04/xmlenc#sha256";
 
-/// Whether signatures with SHA-1 count.
+/// Whether SHA-1 signatures are accepted.
 ///
-/// *Security*: whoever can make two texts with the same SHA-1 can change a signed message. Accept it only from a
-/// service that cannot do better.
+/// *Security*: an attacker who can produce a SHA-1 collision can change a signed message. Allow
+/// SHA-1 only for an SP that supports nothing else.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Sha1Policy {
     #[default]
@@ -52,7 +52,7 @@ pub(super) fn digest_method(
     }
 }
 
-/// A way to verify, and the keys that it works with.
+/// A signature algorithm and the key type that it needs.
 pub(super) struct SignatureMethod {
     kind: KeyKind,
     /// Tried in this order. ECDSA has two encodings.
@@ -114,7 +114,7 @@ impl SignatureMethod {
     }
 }
 
-/// The URI of the algorithm that a key signs with.
+/// Returns the URI of the algorithm that a credential signs with.
 pub(super) fn signature_method(credential: &SamlCredential) -> &'static str {
     match credential.private_key().kind() {
         KeyKind::Rsa => RSA_SHA256,
@@ -122,7 +122,7 @@ pub(super) fn signature_method(credential: &SamlCredential) -> &'static str {
     }
 }
 
-/// An ECDSA signature is the two numbers one after the other, as XML signatures have them.
+/// An ECDSA signature is encoded as `r` followed by `s`, as XML Signature requires.
 pub(super) fn sign_bytes(
     message: &[u8],
     credential: &SamlCredential,

@@ -1,4 +1,5 @@
-//! The signature in the query of a redirect, where it covers the parameters exactly as they were sent, or in a form.
+//! Detached signatures in a redirect query or a form. In a query, the signature covers the
+//! parameters exactly as they were sent.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,21 +9,22 @@ use super::algorithm::{Sha1Policy, SignatureMethod, sign_bytes, signature_method
 use crate::binding::percent_encode;
 use crate::keys::{Certificate, SamlCredential};
 
-/// A signature that came beside a message, not verified yet.
+/// An unverified signature that accompanies a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DetachedSignature {
-    /// The signed parameters, in the order that the standard gives them.
+    /// The signed parameters, in the standard's order.
     pub(crate) signing_input: String,
     pub(crate) algorithm: String,
     pub(crate) value: Vec<u8>,
 }
 
 impl DetachedSignature {
-    /// Verifies that the sender signed the message and its relay state.
+    /// Verifies the signature over the message and its relay state.
     ///
     /// # Errors
     ///
-    /// [`XmlSignatureError::Invalid`] if no certificate fits, and others for algorithms that are not accepted.
+    /// [`XmlSignatureError::Invalid`] if no certificate verifies it. Also fails if the algorithm is
+    /// not accepted.
     pub fn verify(
         &self,
         certificates: &[Certificate],
@@ -36,12 +38,11 @@ impl DetachedSignature {
     }
 }
 
-/// The URI of the algorithm with which a credential signs.
+/// Returns the `SigAlg` value for a credential.
 pub(crate) fn algorithm_uri(credential: &SamlCredential) -> &'static str {
     signature_method(credential)
 }
 
-/// The signature over a text.
 pub(crate) fn sign_text(
     text: &str,
     credential: &SamlCredential,
@@ -49,7 +50,7 @@ pub(crate) fn sign_text(
     sign_bytes(text.as_bytes(), credential)
 }
 
-/// Adds algorithm and signature to the encoded parameters.
+/// Appends `SigAlg` and `Signature` to an encoded query.
 pub(crate) fn sign_query(
     query: &mut String,
     credential: &SamlCredential,

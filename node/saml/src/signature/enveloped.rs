@@ -1,10 +1,11 @@
-//! A signature over the element that it is in.
+//! Enveloped XML signatures.
 //!
-//! A signature is a direct child of the signed element, and has one reference, to that element. No other element has the same
-//! ID. The transforms remove the signature and make the text canonical, and do nothing else.
+//! The signature must be a direct child of the signed element, with a single reference to that
+//! element. No other element may have the same ID. The only allowed transforms remove the signature
+//! and canonicalize the text.
 //!
-//! *Security*: a reference is never resolved. The digest is always that of the element that the caller uses, so signed
-//! content in another place proves nothing.
+//! *Security*: references are never resolved. The digest is always computed over the element that
+//! the caller uses, which defeats signature wrapping.
 
 use std::collections::HashSet;
 
@@ -27,11 +28,11 @@ const INCLUSIVE_C14N: [&str; 2] = [
     "http://www.w3.org/TR/2001/REC-xml-c14n-20010315",
     "http://www.w3.org/2006/12/xml-c14n11",
 ];
-/// What the name of a canonical form ends with that has comments.
+/// The URI suffix of a canonicalization method that keeps comments.
 const WITH_COMMENTS: &str = "WithComments";
 const ENVELOPED: &str = "http://www.w3.org/2000/09/xmldsig#enveloped-signature";
 
-/// Longest list of prefixes that a signature may add to the canonical text.
+/// The limit on the entries of a `PrefixList`.
 const MAX_PREFIXES: usize = 32;
 
 /// Signs an element. Its `ID` must be unique in the message that it becomes part of.
@@ -71,7 +72,7 @@ pub fn sign(
     Ok(draft.with_signature(&signature))
 }
 
-/// What the signature value covers.
+/// The content that the signature value covers.
 struct SignedInfo {
     reference: String,
     digest: String,
@@ -102,18 +103,20 @@ fn write_algorithm(writer: &mut XmlWriter, name: &str, algorithm: &str) {
     writer.leaf(SIGNATURE, name, [("Algorithm", algorithm)], "");
 }
 
-/// Whether the element has a signature of its own, valid or not.
+/// Returns whether the element has a `Signature` child, valid or not.
 pub fn is_signed(element: &Element) -> bool {
     element.children(SIGNATURE, "Signature").next().is_some()
 }
 
-/// Verifies that the sender signed this element. If it is not the root, the caller checks the IDs and the elements around it.
+/// Verifies the signature of an element. If it is not the root, the caller must check the enclosing
+/// elements and their IDs.
 ///
-/// Use the same [`Element`] afterwards: the signature says nothing about another reading of the text.
+/// Keep using the same [`Element`] afterwards. The result does not apply to another parse of the
+/// text.
 ///
 /// # Errors
 ///
-/// [`XmlSignatureError::Unsigned`] if there is no signature, and others if it does not count.
+/// [`XmlSignatureError::Unsigned`] if there is no signature, or another error if it is invalid.
 pub fn verify(
     root: &Element,
     certificates: &[Certificate],
@@ -128,8 +131,8 @@ pub fn verify(
         context.finish().as_ref() == reference.digest
     };
     let prefixes = reference.c14n.prefixes();
-    // The standard leaves comments out of what an ID refers to, whatever the name of the form says. Some products sign them
-    // all the same. Nothing that is read depends on them.
+    // The standard excludes comments from a reference by ID, whatever the canonicalization method,
+    // but some products sign them anyway. Comments never affect parsed values.
     if digest_matches(&canonicalize(root, &prefixes, signature))
         || (reference.c14n.with_comments
             && digest_matches(&canonicalize_with_comments(root, &prefixes, signature)))
@@ -140,9 +143,10 @@ pub fn verify(
     }
 }
 
-/// Verifies who made the signature of an element, and that it refers to this element.
+/// Verifies the `SignedInfo` of an element's signature, and checks that it refers to this element.
 ///
-/// *Security*: the element may have been changed. The caller compares its digest with that of the reference.
+/// *Security*: this does not detect changes to the element. The caller must compare its digest with
+/// the one in the reference.
 pub(crate) fn verify_reference(
     root: &Element,
     certificates: &[Certificate],
@@ -176,16 +180,15 @@ pub(crate) fn verify_reference(
     Ok(reference)
 }
 
-/// A canonical form.
+/// A canonicalization method with its inclusive prefixes.
 pub(crate) struct Canonicalization {
     prefixes: Vec<String>,
-    /// Whether its name says that it has comments.
     pub(crate) with_comments: bool,
 }
 
-/// What a signature says about the signed text.
+/// The `Reference` element of a signature.
 pub(crate) struct SignatureReference {
-    /// Whether it names the document, and not the ID of an element.
+    /// Whether the URI refers to the whole document rather than to an element's ID.
     is_document: bool,
     pub(crate) c14n: Canonicalization,
     pub(crate) digest_method: &'static aws_lc_rs::digest::Algorithm,
@@ -193,7 +196,7 @@ pub(crate) struct SignatureReference {
 }
 
 impl SignatureReference {
-    /// What the digest covers before the signed element.
+    /// Returns the text before the element that the digest covers.
     pub(crate) fn signed_prolog<'a>(&self, element: &'a Element) -> &'a str {
         let prolog = element.prolog().filter(|_| self.is_document);
         prolog.unwrap_or_default()
@@ -209,7 +212,7 @@ impl SignatureReference {
         expect_element(transforms, "Transforms")?;
         expect_element(value, "DigestValue")?;
         let (enveloped, c14n) = match *children(transforms) {
-            // The default of XML signatures.
+            // XML Signature defaults to inclusive canonicalization.
             [enveloped] => (enveloped, Canonicalization::inclusive(false)),
             [enveloped, c14n] => (enveloped, Canonicalization::parse(c14n, "Transform")?),
             _ => {
@@ -243,7 +246,7 @@ impl SignatureReference {
     }
 }
 
-/// The ID in `#ID` or `#xpointer(id('ID'))`.
+/// Extracts the ID from `#ID` or `#xpointer(id('ID'))`.
 fn referenced_id(uri: &str) -> Option<&str> {
     match uri.strip_prefix("#xpointer(id(") {
         Some(rest) => Some(rest.strip_suffix("))")?.trim_matches(['\'', '"'])),
@@ -270,7 +273,7 @@ fn expect_element(element: &Element, name: &str) -> Result<(), XmlSignatureError
     }
 }
 
-/// The algorithm of an element that has no parameters.
+/// Returns the `Algorithm` attribute. The element must have no parameters.
 fn parse_algorithm<'a>(element: &'a Element, name: &str) -> Result<&'a str, XmlSignatureError> {
     expect_element(element, name)?;
     if element.elements().next().is_some() {
@@ -280,7 +283,7 @@ fn parse_algorithm<'a>(element: &'a Element, name: &str) -> Result<&'a str, XmlS
 }
 
 impl Canonicalization {
-    /// The inclusive prefixes, as [`canonicalize`] takes them.
+    /// Returns the inclusive prefixes in the form that [`canonicalize`] takes.
     pub(crate) fn prefixes(&self) -> Vec<&str> {
         self.prefixes.iter().map(String::as_str).collect()
     }
@@ -292,7 +295,7 @@ impl Canonicalization {
         }
     }
 
-    /// Reads an element that names a canonical form.
+    /// Parses a `CanonicalizationMethod` or `Transform` element.
     fn parse(element: &Element, name: &str) -> Result<Self, XmlSignatureError> {
         expect_element(element, name)?;
         let algorithm = element.required_attribute("Algorithm")?.trim();
@@ -335,7 +338,7 @@ fn decode_base64(element: &Element) -> Result<Vec<u8>, XmlSignatureError> {
         .map_err(|_| XmlSignatureError::Malformed("a value is not base64"))
 }
 
-/// Fails if two of these elements have the same ID: a reference could then mean either.
+/// Fails if two elements have the same ID, which would make a reference ambiguous.
 pub(crate) fn check_unique_ids<'a>(
     elements: impl Iterator<Item = &'a Element>,
 ) -> Result<(), XmlSignatureError> {

@@ -1,6 +1,6 @@
-//! Signatures inside a message, and beside it in a query or a form.
+//! Enveloped XML signatures, and detached signatures in queries and forms.
 //!
-//! Only keys that the caller gives count. What a message says about its own key is ignored.
+//! Only the keys that the caller supplies are trusted. The `KeyInfo` of a message is ignored.
 
 mod algorithm;
 mod detached;
@@ -17,7 +17,7 @@ pub use enveloped::{is_signed, sign, verify};
 
 use crate::xml;
 
-/// Why a message cannot be signed, or why its signature does not count.
+/// Why a message cannot be signed or verified.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum XmlSignatureError {
     #[error("the message is not signed")]

@@ -1,4 +1,5 @@
-//! Signatures of other implementations are verified, and every other form than theirs is refused.
+//! Tests for interoperability with other implementations, and for the rejection of unusual
+//! signatures.
 
 use super::{Sha1Policy, XmlSignatureError, sign, verify};
 use crate::keys::Certificate;
@@ -16,7 +17,7 @@ fn verify_text(text: &str) -> Result<(), XmlSignatureError> {
     verify(&parse_xml(text), &[sp_certificate()], Sha1Policy::Deny)
 }
 
-/// Changes the sample and says what comes of it.
+/// Verifies the sample after one replacement.
 fn verify_modified(from: &str, to: &str) -> Result<(), XmlSignatureError> {
     assert_eq!(RSA_REQUEST.matches(from).count(), 1, "{from}");
     verify_text(&RSA_REQUEST.replace(from, to))
@@ -32,7 +33,7 @@ fn assert_malformed(result: Result<(), XmlSignatureError>) {
     );
 }
 
-/// The part of the sample from the start of one text to the end of another.
+/// Returns the part of the sample from `from` through `to`.
 fn excerpt(from: &str, to: &str) -> &'static str {
     let start = RSA_REQUEST.find(from).unwrap();
     let end = RSA_REQUEST[start..].find(to).unwrap() + start + to.len();

@@ -7,19 +7,19 @@ use super::Element;
 use super::characters::{EscapeContext, escape};
 use super::element::{Comment, XmlNode};
 
-/// Among the inclusive prefixes, this selects the inclusive form. It has a blank, so no `PrefixList` can contain it.
+/// As an inclusive prefix, this selects inclusive canonicalization. It contains a space, so it
+/// cannot occur in a `PrefixList`.
 pub(crate) const ALL_PREFIXES: &str = "all prefixes";
 
-/// The canonical text of an element and everything in it but comments. It cannot fail, so there is never an empty text to
-/// sign.
+/// Returns the canonical form of an element, without comments. This cannot fail, so an error can
+/// never result in signing an empty string.
 ///
-/// `inclusive` has the prefixes of an `InclusiveNamespaces` list, `#default` for the default namespace. `left_out` is
-/// a direct child that does not count: the signature over this element.
+/// `inclusive` has the prefixes of an `InclusiveNamespaces` list, with `#default` for the default
+/// namespace. `excluded` is a direct child to omit, namely the enveloped signature.
 pub fn canonicalize(element: &Element, inclusive: &[&str], excluded: Option<&Element>) -> String {
     write(element, inclusive, excluded, false)
 }
 
-/// The same with comments.
 pub(crate) fn canonicalize_with_comments(
     element: &Element,
     inclusive: &[&str],
@@ -51,7 +51,7 @@ fn write(
 struct Canonicalizer<'a> {
     with_comments: bool,
     text: String,
-    /// Prefixes and URIs of the declarations that are written around the current place.
+    /// The prefix and URI of each namespace declaration written on the open elements.
     rendered: Vec<(&'a str, &'a str)>,
     inclusive: Vec<&'a str>,
     excluded: Option<&'a Element>,
@@ -124,7 +124,8 @@ impl<'a> Canonicalizer<'a> {
         self.text.push('>');
     }
 
-    /// What must be declared here: the namespaces that the tag itself uses, and those of the list.
+    /// Returns the namespaces to declare on this element: those that its tag uses, and the
+    /// inclusive ones.
     fn declarations(&self, element: &'a Element, is_root: bool) -> Vec<(&'a str, &'a str)> {
         let mut needed: Vec<(&str, &str)> = vec![(&element.name.prefix, &element.name.uri)];
         for attribute in &element.attributes {
@@ -149,7 +150,7 @@ impl<'a> Canonicalizer<'a> {
         needed
     }
 
-    /// What a reader of the text takes the prefix for at the current place.
+    /// Returns the URI to which the output currently binds the prefix.
     fn rendered_uri(&self, prefix: &str) -> &str {
         let declaration = self.rendered.iter().rev().find(|(p, _)| *p == prefix);
         declaration.map_or("", |(_, uri)| uri)

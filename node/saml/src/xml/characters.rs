@@ -1,4 +1,4 @@
-//! Which characters XML 1.0 allows, and where.
+//! The character classes and escaping rules of XML 1.0.
 
 pub(super) const WHITESPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
@@ -11,14 +11,15 @@ pub(super) fn is_xml_text(text: &str) -> bool {
     text.chars().all(is_xml_char)
 }
 
-/// Whether this is a name without a colon, as the parts of element names must be.
+/// Returns whether this is a name without a colon, as prefixes and local names must be.
 pub(super) fn is_ncname(name: &str) -> bool {
     let mut chars = name.chars();
     chars.next().is_some_and(is_name_start)
         && chars.all(|c| is_name_start(c) || is_name_continuation(c))
 }
 
-/// Whether this has only characters of names. Ids should be names, and some products begin them with a digit.
+/// Returns whether this consists of name characters. IDs should be names, but some products begin
+/// them with a digit.
 pub(crate) fn is_name_token(id: &str) -> bool {
     !id.is_empty()
         && id
@@ -35,12 +36,12 @@ fn is_name_start(c: char) -> bool {
         | '\u{F900}'..='\u{FDCF}' | '\u{FDF0}'..='\u{FFFD}' | '\u{10000}'..='\u{EFFFF}')
 }
 
-/// What production 4a adds.
+/// The characters that production 4a adds to production 4.
 fn is_name_continuation(c: char) -> bool {
     matches!(c, '-' | '.' | '0'..='9' | '\u{B7}' | '\u{300}'..='\u{36F}' | '\u{203F}'..='\u{2040}')
 }
 
-/// A truth value, also as Python and .NET write it; `None` for other texts.
+/// Parses an XML boolean. Case is ignored, because Python and .NET capitalize it.
 pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     let equals = |literal: &str| text.trim_matches(WHITESPACE).eq_ignore_ascii_case(literal);
     match (
@@ -53,7 +54,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// Where a text is written. Canonical XML escapes other characters in attributes than between tags.
+/// Canonical XML escapes different characters in attribute values and in text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EscapeContext {
     Text,
@@ -62,7 +63,7 @@ pub(super) enum EscapeContext {
 
 /// Appends the canonical form of a text. A character that XML cannot contain becomes U+FFFD.
 pub(super) fn escape(text: &str, context: EscapeContext, output: &mut String) {
-    // Nearly every text is plain, and this test is several times faster than the search below.
+    // Most text needs no escaping, and this check is several times faster than the search below.
     if text.bytes().all(is_plain) {
         output.push_str(text);
         return;
@@ -101,7 +102,7 @@ fn needs_escape(c: char, in_attribute: bool) -> bool {
     }
 }
 
-/// A text for people in one line, cut after `most` characters.
+/// Collapses white space and truncates a text for display.
 pub(crate) fn to_single_line(text: &str, max_chars: usize) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut line = words.join(" ");

@@ -1,7 +1,7 @@
-//! One element of a document that was read, and how callers find what is in it.
+//! The elements of a parsed document.
 //!
-//! Names are always looked up with their namespace, and only one level down. A search by local name or at any depth
-//! would find what an attacker has moved to another place.
+//! Lookups always use the namespace and consider only direct children. A search by local name or at
+//! any depth could find an element that an attacker has moved.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::XmlError;
 use super::characters::WHITESPACE;
 use super::scope::NamespaceScope;
 
-/// A namespace, and the prefix that the writer gives it. The prefix does not matter to the reader.
+/// A namespace, and the prefix that the writer uses for it. Lookups ignore the prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Namespace {
     pub prefix: &'static str,
@@ -22,7 +22,7 @@ impl Namespace {
     }
 }
 
-/// Equal namespaces of one document share their memory.
+/// A qualified name. Equal namespaces in a document share their memory.
 #[derive(Clone, Debug)]
 pub(super) struct QName {
     pub(super) prefix: Arc<str>,
@@ -35,7 +35,7 @@ impl QName {
         &*self.local == local && &*self.uri == uri
     }
 
-    /// Canonical XML sorts attributes by this. Two with the same are one attribute written twice.
+    /// The canonical order of attributes. Two attributes with the same key are duplicates.
     pub(super) fn sort_key(&self) -> (&str, &str) {
         (&self.uri, &self.local)
     }
@@ -54,12 +54,12 @@ pub(super) enum XmlNode {
     Text(String),
 }
 
-/// A comment does not count for readers, so it stands beside the nodes.
+/// Comments are stored apart from the nodes, so that they cannot affect lookups.
 #[derive(Debug)]
 pub(super) struct Comment {
-    /// The number of the node that it is in or before.
+    /// The node that contains or follows the comment.
     pub(super) node_index: usize,
-    /// How many bytes of that node, a text, stand before it.
+    /// The byte offset within that node, if it is text.
     pub(super) offset: usize,
     pub(super) text: Box<str>,
 }
@@ -69,50 +69,52 @@ pub(super) struct Comment {
 pub struct Element {
     pub(super) name: QName,
     pub(super) scope: Arc<NamespaceScope>,
-    /// Whether the element declares namespaces itself.
     pub(super) declares_namespaces: bool,
     /// In canonical order.
     pub(super) attributes: Vec<XmlAttribute>,
     pub(super) nodes: Vec<XmlNode>,
-    /// In their order.
+    /// In document order.
     pub(super) comments: Vec<Comment>,
-    /// Only a root has it: the canonical text of the processing instructions before it.
+    /// The canonical form of the processing instructions before the root. `None` for other
+    /// elements.
     pub(super) prolog: Option<Box<str>>,
 }
 
 impl Element {
-    /// Whether the element has this name.
+    /// Returns whether the element has this name.
     pub fn is(&self, namespace: Namespace, name: &str) -> bool {
         self.name.is(namespace.uri, name)
     }
 
-    /// The name without its prefix. Use [`is`](Self::is) for decisions.
+    /// Returns the name without its prefix. To identify an element, use [`is`](Self::is).
     pub fn local_name(&self) -> &str {
         &self.name.local
     }
 
-    /// The URI of the element's namespace, empty if it has none.
+    /// Returns the namespace URI, which is empty if there is none.
     pub fn namespace(&self) -> &str {
         &self.name.uri
     }
 
-    /// The value of an attribute without a prefix, as nearly all attributes of SAML are.
+    /// Returns an unprefixed attribute. Nearly all SAML attributes are unprefixed.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         self.find_attribute("", name)
     }
 
-    /// The value of an optional attribute without the white space around it. Many products write an empty value for none.
+    /// Returns an attribute without surrounding white space. An empty value is treated as absent,
+    /// because many products write it that way.
     pub fn trimmed_attribute(&self, name: &str) -> Option<&str> {
         let value = self.attribute(name)?.trim_matches(WHITESPACE);
         (!value.is_empty()).then_some(value)
     }
 
-    /// What a signature over the whole document covers before this element; `None` if it is not the root.
+    /// Returns the text before the root that a document signature covers, or `None` if this is not
+    /// the root.
     pub(crate) fn prolog(&self) -> Option<&str> {
         self.prolog.as_deref()
     }
 
-    /// The value of an attribute of a namespace, such as `xml:lang`.
+    /// Returns a namespaced attribute, such as `xml:lang`.
     pub fn attribute_ns(&self, namespace: Namespace, name: &str) -> Option<&str> {
         self.find_attribute(namespace.uri, name)
     }
@@ -122,7 +124,7 @@ impl Element {
         found.map(|attribute| &*attribute.value)
     }
 
-    /// All elements directly inside this one.
+    /// Returns all child elements.
     pub fn elements(&self) -> impl Iterator<Item = &Element> {
         self.nodes.iter().filter_map(|node| match node {
             XmlNode::Element(element) => Some(element),
@@ -130,7 +132,8 @@ impl Element {
         })
     }
 
-    /// This element and all in it, in any order. It serves to count them, never to find one.
+    /// Returns this element and its descendants, in no particular order. Use it to count elements,
+    /// never to find one.
     pub(crate) fn subtree(&self) -> impl Iterator<Item = &Element> {
         let mut stack = vec![self];
         std::iter::from_fn(move || {
@@ -140,7 +143,7 @@ impl Element {
         })
     }
 
-    /// The elements of this name directly inside this one.
+    /// Returns the children with this name.
     pub fn children<'a>(
         &'a self,
         namespace: Namespace,
@@ -149,11 +152,11 @@ impl Element {
         self.elements().filter(move |e| e.is(namespace, name))
     }
 
-    /// The element of this name directly inside this one, if there is one.
+    /// Returns the child with this name, if there is one.
     ///
     /// # Errors
     ///
-    /// [`XmlError::Duplicate`] if there are more.
+    /// [`XmlError::Duplicate`] if there is more than one.
     pub fn child(&self, namespace: Namespace, name: &str) -> Result<Option<&Element>, XmlError> {
         let mut matches = self.elements().filter(|e| e.is(namespace, name));
         let first = matches.next();
@@ -166,7 +169,7 @@ impl Element {
         Ok(first)
     }
 
-    /// The only element of this name directly inside this one.
+    /// Returns the only child with this name.
     ///
     /// # Errors
     ///
@@ -176,7 +179,7 @@ impl Element {
             .ok_or_else(|| self.missing_error(name))
     }
 
-    /// The value of an attribute without a prefix that must be there.
+    /// Returns an unprefixed attribute that must be present.
     ///
     /// # Errors
     ///
@@ -185,7 +188,7 @@ impl Element {
         self.attribute(name).ok_or_else(|| self.missing_error(name))
     }
 
-    /// The error for a part that this element lacks.
+    /// Builds the error for a missing child or attribute.
     pub(crate) fn missing_error(&self, name: &str) -> XmlError {
         XmlError::Missing {
             parent: self.local_name().to_owned(),
@@ -193,7 +196,7 @@ impl Element {
         }
     }
 
-    /// Removes elements in this one, at any depth, and all comments.
+    /// Removes matching descendants and all comments.
     pub(crate) fn prune(&mut self, is_unneeded: &impl Fn(&Self) -> bool) {
         self.comments.clear();
         self.nodes.retain_mut(|node| match node {
@@ -206,11 +209,11 @@ impl Element {
         });
     }
 
-    /// The whole text of an element that contains nothing else, without the white space around it.
+    /// Returns the text content, without surrounding white space.
     ///
     /// # Errors
     ///
-    /// [`XmlError::NotText`] if there is an element inside.
+    /// [`XmlError::NotText`] if there is a child element.
     pub fn text(&self) -> Result<&str, XmlError> {
         match self.nodes.as_slice() {
             [] => Ok(""),

@@ -1,4 +1,4 @@
-//! From the encoding that a document declares to UTF-8.
+//! Converts a document from its declared encoding to UTF-8.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,23 +9,22 @@ use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use super::XmlError;
 use super::characters::WHITESPACE;
 
-/// So much of a document may be its declaration, in bytes.
 const MAX_DECLARATION_BYTES: usize = 256;
-/// Names of the encoding whose bytes are the first characters of Unicode.
 const LATIN_1_LABELS: [&[u8]; 2] = [b"iso-8859-1", b"latin1"];
 
-/// A document as UTF-8 text that says of itself that it is UTF-8.
+/// Converts a document to UTF-8, and updates its XML declaration to match.
 ///
 /// # Errors
 ///
-/// [`XmlError::Encoding`]: the bytes are not what the document says, or it declares an encoding that is unknown here.
+/// [`XmlError::Encoding`] if the declared encoding is unknown, or the bytes are invalid in it.
 pub fn decode(document: &[u8]) -> Result<Cow<'_, str>, XmlError> {
     let name = find_encoding_name(document).and_then(|name| document.get(name));
     let text = match (document, name) {
         ([0xFF, 0xFE, ..] | [b'<', 0, ..], _) => decode_strict(UTF_16LE, document),
         ([0xFE, 0xFF, ..] | [0, b'<', ..], _) => decode_strict(UTF_16BE, document),
         (_, None) => decode_strict(UTF_8, document),
-        // Browsers take it for another encoding, and whoever has signed the text does not.
+        // `encoding_rs` treats these labels as another encoding, as browsers do. The signer does
+        // not.
         (_, Some(name))
             if LATIN_1_LABELS
                 .iter()
@@ -33,7 +32,7 @@ pub fn decode(document: &[u8]) -> Result<Cow<'_, str>, XmlError> {
         {
             Some(decode_latin1(document))
         }
-        // Programs that write UTF-16 in memory and UTF-8 to the disk declare the former.
+        // Some programs declare UTF-16, which they use in memory, but write UTF-8.
         (_, Some(name)) => Encoding::for_label(name)
             .and_then(|encoding| decode_strict(encoding.output_encoding(), document)),
     };
@@ -47,7 +46,7 @@ fn decode_strict<'a>(encoding: &'static Encoding, document: &'a [u8]) -> Option<
     encoding.decode_without_bom_handling_and_without_replacement(document)
 }
 
-/// A document that was decoded before, whatever it declares.
+/// Makes an already decoded document declare UTF-8, and strips a byte order mark.
 pub fn normalize_declaration(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{FEFF}').unwrap_or(text);
     // Templates and editors leave blank lines before the declaration. No signature covers them.
@@ -72,9 +71,9 @@ pub fn normalize_declaration(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Where the name of the encoding stands, in a text that agrees with ASCII.
+/// Locates the encoding name in the declaration of an ASCII-compatible document.
 fn find_encoding_name(document: &[u8]) -> Option<Range<usize>> {
-    // A mark of the encoding and blank lines may stand before it.
+    // A byte order mark and blank lines may precede the declaration.
     let rest = document
         .strip_prefix(b"\xEF\xBB\xBF")
         .unwrap_or(document)
@@ -125,7 +124,7 @@ mod tests {
         assert!(decode(&encoded).unwrap().contains("大学"));
         let utf8 = declaring("utf-8");
         assert!(matches!(decode(utf8.as_bytes()), Ok(Cow::Borrowed(same)) if same == utf8));
-        // This byte is a quotation mark for browsers, and a control character for whoever has signed the text.
+        // Browsers decode this byte as a quotation mark, but the signer saw a control character.
         let signed = b"<?xml version='1.0' encoding='latin1'?><a>\x93</a>";
         assert!(decode(signed).unwrap().contains('\u{93}'));
     }

@@ -1,6 +1,6 @@
-//! Why a document is refused, or why it does not have what a caller looks for.
+//! Errors from parsing a document or looking up its content.
 
-/// Messages name elements and attributes, never their contents.
+/// An XML error. The messages name elements and attributes, but never quote their content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum XmlError {
     #[error("the XML is longer than {0} bytes")]

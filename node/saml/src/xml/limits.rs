@@ -1,22 +1,22 @@
-//! How large a document may be.
+//! Size limits for XML documents.
 
-/// What [`read`](super::read()) accepts at most.
+/// The limits that [`parse`](super::parse) enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct XmlLimits {
-    /// Bytes of the whole text.
+    /// The size of the document.
     pub max_bytes: usize,
-    /// Elements inside each other, with the root.
+    /// The nesting depth, including the root.
     pub max_depth: usize,
-    /// Elements and texts together.
+    /// The total number of elements, text nodes and comments.
     pub max_nodes: usize,
-    /// Attributes of one element, with its namespace declarations.
+    /// The attributes of one element, including namespace declarations.
     pub max_attributes: usize,
-    /// Namespace declarations that one element and its ancestors have together.
+    /// The namespace declarations of one element and all its ancestors.
     pub max_namespaces: usize,
 }
 
 impl XmlLimits {
-    /// For a message that a stranger sends.
+    /// For a message from an untrusted sender.
     pub const MESSAGE: Self = Self {
         max_bytes: 128 * 1024,
         max_depth: 32,
@@ -32,7 +32,8 @@ impl XmlLimits {
         ..Self::MESSAGE
     };
 
-    /// For metadata, also of a whole federation. Callers should set `bytes` lower where they know the source.
+    /// For metadata, up to a whole federation. Callers that know the source should lower
+    /// `max_bytes`.
     pub const METADATA: Self = Self {
         max_bytes: 32 * 1024 * 1024,
         max_depth: 32,

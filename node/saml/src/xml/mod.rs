@@ -1,18 +1,18 @@
-//! XML as SAML needs it: a bounded reader, canonical XML, and a writer.
+//! The XML support that SAML needs: a bounded parser, canonicalization and a writer.
 //!
 //! ```
-//! use castor_saml::xml::{Draft, Limits, Namespace, canonical, read};
+//! use castor_saml::xml::{CanonicalXml, Namespace, XmlLimits, canonicalize, parse};
 //!
 //! const ASSERTION: Namespace = Namespace::new("saml2", "urn:oasis:names:tc:SAML:2.0:assertion");
 //!
-//! let draft = Draft::write(ASSERTION, "Subject", [("ID", "_1")], |subject| {
-//!     subject.leaf(ASSERTION, "NameID", [], "alice");
+//! let xml = CanonicalXml::write(ASSERTION, "Subject", [("ID", "_1")], |subject| {
+//! subject.leaf(ASSERTION, "NameID", [], "alice");
 //! });
-//! let subject = read(draft.text().as_bytes(), &Limits::MESSAGE)?;
+//! let subject = parse(xml.text().as_bytes(), &XmlLimits::MESSAGE)?;
 //! assert_eq!(subject.attribute("ID"), Some("_1"));
-//! assert_eq!(subject.required(ASSERTION, "NameID")?.text()?, "alice");
-//! assert_eq!(canonical(&subject, &[], None), draft.text());
-//! # Ok::<(), castor_saml::xml::Error>(())
+//! assert_eq!(subject.required_child(ASSERTION, "NameID")?.text()?, "alice");
+//! assert_eq!(canonicalize(&subject, &[], None), xml.text());
+//! # Ok::<(), castor_saml::xml::XmlError>(())
 //! ```
 
 mod canonical;

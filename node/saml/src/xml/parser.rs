@@ -1,7 +1,7 @@
-//! From text to a tree of elements, within limits.
+//! A bounded XML parser that builds a tree of elements.
 //!
-//! The library splits the text into tags and texts. What it tolerates and XML does not is refused here, so that no other
-//! reader can see another document in the same text.
+//! `quick_xml` tokenizes the text. This module rejects the malformed input that the library
+//! tolerates, so that no other parser can see a different document in the same text.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,17 +16,18 @@ use super::element::{Comment, QName, XmlAttribute, XmlNode};
 use super::scope::{NamespaceBinding, NamespaceScope};
 use super::{Element, XmlError, XmlLimits, decode};
 
-/// Reads a document in any encoding and returns its root element. Comments never split a text.
+/// Parses a document in any encoding and returns its root element. Comments never split a text
+/// node.
 ///
 /// # Errors
 ///
-/// Text that is not well-formed or exceeds a limit, and what messages never need: a DOCTYPE, entities, and processing
-/// instructions inside the root.
+/// Fails if the document is malformed or exceeds a limit. Also rejects features that SAML does not
+/// need: a DOCTYPE, custom entities, and processing instructions inside the root.
 pub fn parse(text: &[u8], limits: &XmlLimits) -> Result<Element, XmlError> {
     parse_in_scope(text, NamespaceScope::root(), limits)
 }
 
-/// Reads a decrypted element, which may use the prefixes of the element that it stood in.
+/// Parses a decrypted element, which may use the namespace prefixes of `parent`.
 pub(crate) fn parse_fragment(
     text: &[u8],
     parent: &Element,
@@ -66,12 +67,11 @@ fn malformed(position: u64) -> XmlError {
     XmlError::Malformed(usize::try_from(position).unwrap_or(usize::MAX))
 }
 
-/// The part of the document that was read so far.
 struct TreeBuilder<'a> {
     limits: &'a XmlLimits,
     node_count: usize,
     root_scope: Arc<NamespaceScope>,
-    /// The elements whose end is still to come, the root first.
+    /// The open elements, starting with the root.
     stack: Vec<Element>,
     root: Option<Element>,
     prolog: String,
@@ -132,7 +132,7 @@ impl<'a> TreeBuilder<'a> {
         }
     }
 
-    /// Adds text to what the innermost open element has.
+    /// Appends text to the innermost open element.
     fn push_text(&mut self, text: &str) -> Result<(), XmlError> {
         let Some(element) = self.stack.last_mut() else {
             let is_blank = text.chars().all(|c| WHITESPACE.contains(&c));
@@ -153,7 +153,7 @@ impl<'a> TreeBuilder<'a> {
         self.count_node()
     }
 
-    /// Remembers a comment and its place, for a signature that covers it.
+    /// Records a comment and its position, because a signature may cover it.
     fn push_comment(&mut self, text: &str) -> Result<(), XmlError> {
         let Some(element) = self.stack.last_mut() else {
             return Ok(());
@@ -170,7 +170,8 @@ impl<'a> TreeBuilder<'a> {
         self.count_node()
     }
 
-    /// Remembers a processing instruction before the root, such as a style sheet, for a signature that covers it.
+    /// Records a processing instruction before the root, such as a style sheet, because a signature
+    /// may cover it.
     fn push_instruction(&mut self, text: &str) {
         let (target, data) = text.split_once(WHITESPACE).unwrap_or((text, ""));
         let data = data.trim_start_matches(WHITESPACE);
@@ -202,7 +203,7 @@ impl<'a> TreeBuilder<'a> {
     }
 
     fn finish(self) -> Result<Element, XmlError> {
-        // The library does not mind an element without its end.
+        // The library does not report unclosed elements.
         if !self.stack.is_empty() {
             return Err(XmlError::NoRoot);
         }
@@ -250,7 +251,7 @@ impl<'a> TreeBuilder<'a> {
         })
     }
 
-    /// The attributes as they are written, with normalised values.
+    /// Returns the attributes in source order, with unresolved names and normalized values.
     fn raw_attributes<'t>(
         &self,
         tag: &'t BytesStart<'_>,
@@ -283,8 +284,8 @@ impl<'a> TreeBuilder<'a> {
 
 type SplitAttribute<'a> = Option<(&'a str, &'a str, &'a str)>;
 
-/// Takes the first attribute off: its name, its value and what follows. The outer `None` is a mistake, the inner one
-/// the end.
+/// Splits off the first attribute, and returns its name, its value and the remaining text. Returns
+/// `Some(None)` at the end, and `None` on a syntax error.
 fn split_attribute(text: &str) -> Option<SplitAttribute<'_>> {
     let attribute = text.trim_start_matches(WHITESPACE);
     if attribute.is_empty() {
@@ -302,7 +303,7 @@ fn split_attribute(text: &str) -> Option<SplitAttribute<'_>> {
     (!value.contains('<')).then_some(Some((name.trim_end_matches(WHITESPACE), value, rest)))
 }
 
-/// Finds the namespaces of the attributes and puts them into canonical order.
+/// Resolves the namespaces of the attributes, and sorts them into canonical order.
 fn resolve_attributes(
     raw: Vec<(&str, Cow<'_, str>)>,
     scope: &NamespaceScope,
@@ -356,7 +357,7 @@ fn resolve_name(
     })
 }
 
-/// The text of `&amp;`, `&#38;` and the like.
+/// Resolves a predefined entity such as `&amp;`, or a character reference such as `&#38;`.
 fn resolve_entity(entity: &BytesRef<'_>) -> Result<Cow<'static, str>, XmlError> {
     if entity.is_char_ref() {
         let character = entity

@@ -1,11 +1,12 @@
-//! Which namespaces the prefixes of an element stand for.
+//! Resolves namespace prefixes.
 
 use std::sync::Arc;
 
 pub(super) const XML_URI: &str = "http://www.w3.org/XML/1998/namespace";
 const XMLNS_URI: &str = "http://www.w3.org/2000/xmlns/";
 
-/// One declaration. The default namespace has an empty prefix, and no namespace is an empty URI.
+/// A namespace declaration. An empty prefix is the default namespace, and an empty URI means no
+/// namespace.
 #[derive(Clone, Debug)]
 pub(super) struct NamespaceBinding {
     pub(super) prefix: Arc<str>,
@@ -13,7 +14,7 @@ pub(super) struct NamespaceBinding {
 }
 
 impl NamespaceBinding {
-    /// Nothing if XML does not allow this declaration.
+    /// Returns `None` if XML forbids this declaration.
     pub(super) fn new(prefix: &str, uri: &str) -> Option<Self> {
         let allowed = match prefix {
             "xmlns" => false,
@@ -28,13 +29,14 @@ impl NamespaceBinding {
     }
 }
 
-/// The declarations of one element, above those of its ancestors. Elements without declarations share their parent's.
+/// The declarations of one element, linked to those of its ancestors. An element without
+/// declarations shares its parent's scope.
 #[derive(Debug)]
 pub(super) struct NamespaceScope {
     parent: Option<Arc<NamespaceScope>>,
     declarations: Vec<NamespaceBinding>,
     count: usize,
-    /// What a name without a prefix has where the default namespace does not apply.
+    /// The binding of unprefixed attributes, to which the default namespace does not apply.
     no_namespace: NamespaceBinding,
 }
 
@@ -65,7 +67,7 @@ impl NamespaceScope {
         })
     }
 
-    /// How many declarations apply, with those that others hide.
+    /// Returns the number of declarations in scope, including shadowed ones.
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -85,14 +87,14 @@ impl NamespaceScope {
         None
     }
 
-    /// The declarations that apply. One that hides another comes twice.
+    /// Returns the declarations in effect. One that shadows another is returned twice.
     pub(super) fn visible(&self) -> impl Iterator<Item = &NamespaceBinding> {
         let scopes = std::iter::successors(Some(self), |scope| scope.parent.as_deref());
         let bindings = scopes.flat_map(|scope| &scope.declarations);
         bindings.filter_map(|binding| self.find(&binding.prefix))
     }
 
-    /// What this element declares itself.
+    /// Returns the element's own declarations.
     pub(super) fn declarations(&self) -> &[NamespaceBinding] {
         &self.declarations
     }

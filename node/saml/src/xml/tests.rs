@@ -1,4 +1,5 @@
-//! What the reader refuses, and that writer, reader and canonical form agree.
+//! Tests that the parser rejects bad input, and that the parser, the writer and canonicalization
+//! agree.
 
 use proptest::prelude::*;
 
@@ -196,7 +197,7 @@ fn canonical_form_declares_used_and_inclusive_prefixes() {
     );
 }
 
-/// Elements to write, with any text in every place.
+/// An element to write, with arbitrary text in every position.
 #[derive(Clone, Debug)]
 struct ElementSpec {
     namespace: Namespace,
@@ -259,7 +260,7 @@ proptest! {
     }
 }
 
-/// Cases that lxml made, `testdata/make.py` says how.
+/// `testdata/make.py` generates the cases with lxml.
 #[test]
 fn canonical_form_matches_lxml() {
     let bundled = include_str!("../../testdata/canonical.txt");

@@ -1,12 +1,12 @@
-//! Writes XML that is canonical already, so that it can be signed as it is.
+//! Writes XML directly in canonical form, so that it can be signed as it is.
 //!
-//! Nothing here can fail: every value is escaped, every tag is closed, and a character that XML cannot contain becomes
-//! U+FFFD.
+//! Writing cannot fail: every value is escaped, every tag is closed, and a character that XML
+//! cannot contain becomes U+FFFD.
 
 use super::Namespace;
 use super::characters::{EscapeContext, escape};
 
-/// One element with everything in it, as canonical text.
+/// A serialized element in canonical form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CanonicalXml {
     text: String,
@@ -15,7 +15,7 @@ pub struct CanonicalXml {
 }
 
 impl CanonicalXml {
-    /// Writes an element. `content` writes what is in it.
+    /// Writes an element. `content` writes its children.
     pub fn write<'a>(
         namespace: Namespace,
         name: &str,
@@ -49,19 +49,19 @@ impl CanonicalXml {
         self.text
     }
 
-    /// The attribute `ID`, which a signature refers to.
+    /// Returns the `ID` attribute, which a signature refers to.
     pub fn id(&self) -> Option<&str> {
         self.id.as_deref()
     }
 
-    /// What stands before and after the place of the signature.
+    /// Returns the text before and after the position of the signature.
     pub(crate) fn split_at_signature(&self) -> (&str, &str) {
         self.text
             .split_at_checked(self.signature_offset)
             .unwrap_or((&self.text, ""))
     }
 
-    /// The same element with its signature.
+    /// Inserts the signature.
     pub(crate) fn with_signature(mut self, signature: &Self) -> Self {
         let (before, after) = self.split_at_signature();
         self.text = [before, &signature.text, after].concat();
@@ -71,7 +71,7 @@ impl CanonicalXml {
 
 #[cfg(test)]
 impl CanonicalXml {
-    /// Any text as a draft. Its signature goes before it.
+    /// Wraps arbitrary text. A signature is inserted in front of it.
     pub(crate) fn from_canonical(text: String, id: &str) -> Self {
         Self {
             text,
@@ -81,8 +81,8 @@ impl CanonicalXml {
     }
 }
 
-/// The attributes of one element, in any order. An array of names and values is enough where all are there:
-/// `[("ID", "_1")]`.
+/// The attributes of one element, in any order. If none is optional, an array such as `[("ID",
+/// "_1")]` can be passed instead.
 #[derive(Clone, Debug, Default)]
 pub struct XmlAttributes<'a>(Vec<(Option<Namespace>, &'a str, &'a str)>);
 
@@ -106,7 +106,7 @@ impl<'a> XmlAttributes<'a> {
         }
     }
 
-    /// Adds an attribute of a namespace, such as `xml:lang`.
+    /// Adds a namespaced attribute, such as `xml:lang`.
     #[must_use]
     pub fn with_ns(mut self, namespace: Namespace, name: &'a str, value: &'a str) -> Self {
         self.0.push((Some(namespace), name, value));
@@ -128,17 +128,17 @@ impl<'a, const N: usize> From<[(&'a str, &'a str); N]> for XmlAttributes<'a> {
     }
 }
 
-/// Writes what is inside an element.
+/// Writes the content of an element.
 #[derive(Debug)]
 pub struct XmlWriter {
     text: String,
-    /// The declarations around the current place.
+    /// The namespaces that the open elements declare.
     rendered: Vec<Namespace>,
     signature_offset: Option<usize>,
 }
 
 impl XmlWriter {
-    /// Writes an element. `content` writes what is in it.
+    /// Writes an element. `content` writes its children.
     pub fn element<'a>(
         &mut self,
         namespace: Namespace,
@@ -173,15 +173,15 @@ impl XmlWriter {
         escape(text, EscapeContext::Text, &mut self.text);
     }
 
-    /// Puts a finished element here, for example a signed one.
+    /// Inserts a finished element, such as a signed assertion.
     ///
-    /// The elements around it must use other prefixes than the finished one. Its declarations would otherwise stand
-    /// there twice, and the text around it would not be canonical.
+    /// The enclosing elements must not use any of its prefixes. Otherwise a declaration would be
+    /// repeated, and the result would not be canonical.
     pub fn embed(&mut self, element: &CanonicalXml) {
         self.text.push_str(&element.text);
     }
 
-    /// Marks where the signature of the outermost element goes. Without a mark it is the first child.
+    /// Marks where the root element's signature goes. By default it is the first child.
     pub fn mark_signature_position(&mut self) {
         self.signature_offset = Some(self.text.len());
     }

@@ -1,8 +1,9 @@
-//! The service's side of a sign-in: it accepts the response.
+//! Validates a `Response` in the SP role.
 //!
-//! Promises: an assertion counts only if the identity provider signed it or the response around it, for this service, at
-//! this address, now, and as the answer to an open request. What nobody signed can only lead to a refusal. Does not:
-//! remember requests, or read encrypted attributes.
+//! An assertion is accepted only if the IdP signed it or the enclosing response, it is addressed to
+//! this SP and URL, it is currently valid, and it answers a pending request. Unsigned content can
+//! only cause a rejection. The caller keeps track of pending requests. Encrypted attributes are not
+//! supported.
 
 #[cfg(test)]
 mod tests;
@@ -17,10 +18,10 @@ use crate::signature::{self, Sha1Policy, check_unique_ids, is_signed, verify};
 use crate::xml::{self, Element};
 
 const BEARER: &str = "urn:oasis:names:tc:SAML:2.0:cm:bearer";
-/// The conditions of the standard. One that a service does not know makes the assertion worthless.
+/// The conditions that the standard defines. Any other condition invalidates the assertion.
 const KNOWN_CONDITIONS: [&str; 3] = ["AudienceRestriction", "OneTimeUse", "ProxyRestriction"];
 
-/// Why a response does not count.
+/// Why a response is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResponseValidationError {
     #[error(transparent)]
@@ -37,7 +38,7 @@ pub enum ResponseValidationError {
     WrongDestination,
     #[error("the response is for another audience")]
     WrongAudience,
-    /// Our time less the time at which the sender wrote the message, in seconds.
+    /// Holds our time minus the assertion's issue instant, in seconds.
     #[error(
         "the message is expired or not yet valid, and this node's clock differs from its \
          timestamp by {0:+} s; start again, and check the clocks"
@@ -45,47 +46,48 @@ pub enum ResponseValidationError {
     InvalidTime(i64),
     #[error("the response does not match a pending request; start again")]
     UnknownRequest,
-    /// *Security*: it needs no signature, so anybody may have written it.
+    /// *Security*: an error status needs no signature, so its content is untrusted.
     #[error("the identity provider did not authenticate the user: {0}")]
     ErrorStatus(SamlStatus),
 }
 
 impl ResponseValidationError {
-    /// Whether no known key made the signature, so that newer metadata might help.
+    /// Returns whether no known key verifies the signature, in which case newer metadata might
+    /// help.
     pub fn is_unknown_key(&self) -> bool {
         use signature::XmlSignatureError::{Invalid, NoCertificate};
         matches!(self, Self::Signature(Invalid | NoCertificate))
     }
 }
 
-/// What a response must fit.
+/// The values that a response is validated against.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseExpectations<'a> {
     /// The entity id of the identity provider.
     pub issuer: &'a str,
-    /// Its certificates.
+    /// The IdP's signing certificates.
     pub certificates: &'a [Certificate],
-    /// The URL that took the response.
+    /// The URL that received the response.
     pub destination: &'a str,
-    /// The entity id of the service.
+    /// The entity id of the SP.
     pub audience: &'a str,
     pub now: Timestamp,
     /// How far the clock of the identity provider may be ahead or behind.
     pub skew: SignedDuration,
-    /// The keys of the service, which decrypt. Put first the one that most senders use.
+    /// The SP's decryption keys. Put the most commonly used one first.
     pub keys: &'a [SamlCredential],
 }
 
-/// What a service learns from a response.
+/// The content of an accepted assertion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidatedAssertion {
-    /// With the qualifiers that the identity provider wrote, for logout. Never with an empty value.
+    /// Includes the IdP's qualifiers, which logout needs. The value is never empty.
     pub name_id: Option<NameId>,
-    /// Names the session in requests to log out.
+    /// Identifies the session in logout requests.
     pub session_index: Option<String>,
-    /// When the person signed in.
+    /// When the user authenticated.
     pub authn_instant: Timestamp,
-    /// The URI of the way in which the person signed in. Empty if the assertion has none.
+    /// The URI of the authentication context class. Empty if the assertion has none.
     pub authn_context: String,
     /// Names and values. A value that is a `NameID` becomes `issuer!audience!value`.
     pub attributes: Vec<(String, Vec<String>)>,
@@ -94,16 +96,17 @@ pub struct ValidatedAssertion {
 }
 
 impl ValidatedAssertion {
-    /// Accepts the root of a message.
+    /// Validates a response and extracts its assertion.
     ///
-    /// `close` gets the id of the request that the response answers, after everything else is right. It says whether the
-    /// request was open, and closes it.
+    /// After all other checks have passed, `consume_request` is called with the id of the request.
+    /// It removes the request and returns whether it was pending.
     ///
-    /// *Security*: `close` must say yes only once for each request. Otherwise a response can be used again.
+    /// *Security*: `consume_request` must return true at most once per request, or a response can
+    /// be replayed.
     ///
     /// # Errors
     ///
-    /// [`ResponseValidationError`]: nobody is signed in.
+    /// Fails if any check does.
     pub fn from_response(
         response: &Element,
         expected: &ResponseExpectations<'_>,
@@ -119,7 +122,8 @@ impl ValidatedAssertion {
             } else {
                 CbcPolicy::Deny
             };
-            // One member of a federation shall not learn whether its changes to another's text left that readable.
+            // Report a wrong issuer as a decryption failure. Otherwise a federation member could
+            // test whether another member's ciphertext still decrypts after a modification.
             decrypted = decrypter
                 .decrypt(assertion, "Assertion", cbc)
                 .filter(|assertion| expected.check_issuer(assertion).is_ok())
@@ -180,7 +184,7 @@ impl ValidatedAssertion {
 }
 
 impl ResponseExpectations<'_> {
-    /// Checks what stands around the assertion, and its signature if it has one.
+    /// Checks the response element, including its signature if it has one.
     fn check_response(&self, response: &Element) -> Result<(), ResponseValidationError> {
         if !response.is(PROTOCOL, "Response") {
             return Err(SamlMessageError::UnexpectedType.into());
@@ -191,7 +195,8 @@ impl ResponseExpectations<'_> {
             verify(response, self.certificates, Sha1Policy::Deny)?;
         }
         let status = SamlStatus::parse(response)?;
-        // The standard demands issuer and address only of a signed response. Entra ID's errors have no address.
+        // The standard requires the issuer and the destination only in a signed response. Entra
+        // ID's error responses have no destination.
         let is_strict = is_signed(response) && status.code == SamlStatusCode::Success;
         if is_strict || response.child(ASSERTION, "Issuer")?.is_some() {
             self.check_issuer(response)?;
@@ -213,7 +218,8 @@ impl ResponseExpectations<'_> {
         }
     }
 
-    /// Returns the id of the request that the assertion answers. `named` is what the response says about that.
+    /// Returns the id of the request that the assertion answers. `in_response_to` comes from the
+    /// enclosing response.
     fn check_assertion<'e>(
         &self,
         assertion: &'e Element,
@@ -237,7 +243,7 @@ impl ResponseExpectations<'_> {
         Ok(request_id)
     }
 
-    /// One good confirmation is enough. Without any, the first one gives the reason.
+    /// One valid bearer confirmation is enough. If there is none, returns the first one's error.
     fn check_subject<'e>(
         &self,
         subject: &'e Element,
@@ -251,7 +257,7 @@ impl ResponseExpectations<'_> {
         best.ok_or(SamlMessageError::InvalidValue("SubjectConfirmation"))?
     }
 
-    /// Whether the holder of the browser is the subject, here and as the answer to a request.
+    /// Checks the recipient, request id and validity period of a bearer confirmation.
     fn check_bearer<'e>(
         &self,
         bearer: &'e Element,
@@ -267,7 +273,7 @@ impl ResponseExpectations<'_> {
             !id.is_empty() && in_response_to.is_none_or(|in_response_to| in_response_to == *id)
         });
         let request_id = request_id.ok_or(ResponseValidationError::UnknownRequest)?;
-        // Without an end, the response could be used for ever.
+        // Without an expiry, the response could be used forever.
         data.required_attribute("NotOnOrAfter")?;
         self.check_time(data, "NotOnOrAfter", issued_at)?;
         Ok(request_id)
@@ -297,7 +303,8 @@ impl ResponseExpectations<'_> {
         }
     }
 
-    /// Whether it is neither before the element's `NotBefore` nor after its attribute `end`.
+    /// Checks that the current time is between the element's `NotBefore` and the attribute named by
+    /// `end`.
     fn check_time(
         &self,
         element: &Element,
@@ -318,7 +325,7 @@ impl ResponseExpectations<'_> {
         Ok(())
     }
 
-    /// The text of an `AttributeValue`. Nothing if it is neither a text nor a `NameID`.
+    /// Returns an `AttributeValue` as a string, or `None` if it is neither text nor a `NameID`.
     fn attribute_value(&self, value: &Element) -> Option<String> {
         if let Ok(text) = value.text() {
             return Some(text.to_owned());
@@ -328,7 +335,8 @@ impl ResponseExpectations<'_> {
             .ok()?
             .text()
             .ok()?;
-        // With its own qualifiers, one identity provider could name the people of another.
+        // Ignore the qualifiers in the message, with which one IdP could impersonate another's
+        // users.
         (!name.is_empty()).then(|| format!("{}!{}!{name}", self.issuer, self.audience))
     }
 }
@@ -340,7 +348,8 @@ fn check_version(element: &Element) -> Result<(), SamlMessageError> {
     }
 }
 
-/// With a second assertion anywhere, a signature could cover another one than we read.
+/// Rejects a second assertion at any depth, because the signature could cover a different one than
+/// we read.
 fn single_assertion(response: &Element) -> Result<&Element, ResponseValidationError> {
     let child = response.elements().find(|child| is_assertion(child));
     let assertion = child.filter(|_| count_assertions(response) == 1);

@@ -1,4 +1,4 @@
-//! Responses as identity providers send them, and as somebody on the way could change them.
+//! Tests with genuine and tampered responses.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use crate::testdata::{
 use crate::xml::{XmlLimits, parse};
 
 const UNSIGNED: &str = sample!("response.xml");
-/// xmlsec1 has signed its assertion.
+/// The assertion was signed by xmlsec1.
 const SIGNED: &str = sample!("response-assertion-signed.xml");
 const DESTINATION: &str = r#" Destination="https://app.example.org/acs""#;
 const ISSUER: &str = "<saml:Issuer>https://sso.example.org/idp</saml:Issuer>";
@@ -85,13 +85,13 @@ fn alice() -> ValidatedAssertion {
     }
 }
 
-/// The text with another in the first place of `from`.
+/// Panics if `from` does not occur.
 fn replace_first(text: &str, from: &str, to: &str) -> String {
     assert!(text.contains(from), "{from}");
     text.replacen(from, to, 1)
 }
 
-/// The first element of this name, as it is written.
+/// Returns the source text of the first element with this name.
 fn element<'a>(text: &'a str, name: &str) -> &'a str {
     let starts = [format!("<{name} "), format!("<{name}>")];
     let start = starts
@@ -103,7 +103,7 @@ fn element<'a>(text: &'a str, name: &str) -> &'a str {
     &text[start..text.find(&end).unwrap() + end.len()]
 }
 
-/// Accepts an assertion that the identity provider has signed with this change.
+/// Modifies the assertion, signs it as the IdP, and validates it.
 fn accept_modified(from: &str, to: &str) -> Result<ValidatedAssertion, ResponseValidationError> {
     accept(&sign_element(
         &replace_first(UNSIGNED, from, to),
@@ -409,7 +409,8 @@ fn error_status_needs_no_signature_or_destination() {
 
 #[test]
 fn decryption_failures_are_indistinguishable() {
-    // The key comes first, then the content. CBC has its padding in the last block, which the one before it changes.
+    // The first cipher value is the key, the second the content. With CBC, changing the next to
+    // last block corrupts the padding.
     let flip_bit = |text: &str, value: usize, from_end: usize| {
         let rest = text.split("<xenc:CipherValue>").nth(value).unwrap();
         let old = rest.split_once('<').unwrap().0;
@@ -473,7 +474,7 @@ fn key_attempts_are_limited() {
     let prepend_keys = |others: String| replace_first(&text, ours, &format!("{others}{ours}"));
     assert_eq!(accept(&prepend_keys(other.repeat(7))), Ok(alice()));
     assert_eq!(accept(&prepend_keys(other.repeat(8))), DECRYPTION_FAILED);
-    // A key that names another reader costs nothing.
+    // Keys that name another recipient do not count toward the limit.
     let certificate = idp_credential().certificate().to_base64();
     let recipient = format!(
         "<ds:KeyInfo><ds:X509Data><ds:X509Certificate>{certificate}</ds:X509Certificate></ds:X509Data></ds:KeyInfo><xenc:CipherData>"

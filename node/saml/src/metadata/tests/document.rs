@@ -1,4 +1,4 @@
-//! Which text is accepted, and which of its entities.
+//! Tests for the validation of metadata documents and their entities.
 
 use jiff::SignedDuration;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn group(attributes: &str, content: &str) -> String {
     format!("<{GROUP} {attributes}>\n{content}\n</EntitiesDescriptor>")
 }
 
-/// A signed federation that is longer than one piece.
+/// Returns a signed federation that spans several chunks.
 fn federation() -> String {
     federation_with(|root| {
         for number in 0..400 {
@@ -145,7 +145,7 @@ fn accepts_signatures_with_and_without_comments() {
         let library = parsed.entities["https://library.example.edu/saml"].as_ref();
         let library = library.unwrap();
         assert_eq!(library.display_names["de"], "Universitätsbibliothek");
-        // The comment in it does not end the text.
+        // The value contains a comment, which must not truncate it.
         assert!(library.name_id_formats[0].ends_with(":2.0:nameid-format:persistent"));
         let comment = text
             .windows(4)
@@ -168,7 +168,7 @@ fn accepts_signatures_with_and_without_comments() {
     }
 }
 
-/// An application with a certificate, signed without comments.
+/// The signature does not cover comments.
 fn signed_sp_with_certificate() -> String {
     let attributes = [
         ("ID", "_1"),
@@ -217,7 +217,7 @@ fn inserted_comment_cannot_change_signed_content() {
         let original = entities(&text).unwrap();
         assert!(original["https://library.example.edu/saml"].is_ok());
         let mut accepted = 0;
-        // Every name, address and key has such a place.
+        // This step size hits every name, URL and key.
         let offsets = (0..text.len()).step_by(3);
         for offset in offsets.filter(|offset| text.is_char_boundary(*offset)) {
             let (before, after) = text.split_at(offset);
@@ -227,7 +227,7 @@ fn inserted_comment_cannot_change_signed_content() {
             }
         }
         assert!(accepted > 100, "{accepted}");
-        // A text that looks like a signed comment is none.
+        // Text that imitates a signed comment must break the signature.
         let comment = "<!-- never the mail -->";
         for other in [
             "&lt;!-- never the mail --&gt;",
@@ -481,7 +481,7 @@ fn valid_until_must_be_future_and_within_limit() {
     assert_eq!(check("", None), Ok(()));
     let unreadable = Err(MetadataError::InvalidValue("validUntil"));
     assert_eq!(check(&until("tomorrow"), None), unreadable);
-    // How often the publisher wants to be asked is only a hint.
+    // `cacheDuration` is only a hint, so an invalid one is ignored.
     assert_eq!(check("cacheDuration='1 hour'", None), Ok(()));
 }
 
@@ -571,7 +571,7 @@ fn rejects_malformed_xml_in_any_chunk() {
     );
 }
 
-/// Groups and entities with everything that matters where a text is cut.
+/// Generates groups and entities with the constructs that could confuse chunking.
 fn arbitrary_fragment() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         Just("<EntityDescriptor entityID='a'/>"),

@@ -1,4 +1,4 @@
-//! What the identity provider publishes.
+//! Tests for writing IdP metadata.
 
 use crate::binding::{POST, REDIRECT};
 use crate::metadata::{
@@ -25,7 +25,8 @@ fn endpoints(name: &str) -> Vec<SamlEndpoint> {
         .into()
 }
 
-/// The expected document is valid by the schemas of SAML, and pysaml2 and python3-saml can read it.
+/// The expected document is valid against the SAML schemas, and pysaml2 and python3-saml can read
+/// it.
 #[test]
 fn document_follows_schema_order() {
     let provider = LocalIdpMetadata {

@@ -1,4 +1,4 @@
-//! What we publish as a service.
+//! Tests for writing SP metadata.
 
 use super::parse_single;
 use crate::encryption::AssertionCipher;
@@ -11,7 +11,7 @@ fn english(text: &str) -> LocalizedStrings {
     LocalizedStrings::from([("en".to_owned(), text.to_owned())])
 }
 
-/// The expected document is valid by the schemas of SAML.
+/// The expected document is valid against the SAML schemas.
 #[test]
 fn document_follows_schema_order() {
     let service = LocalSpMetadata {

@@ -1,4 +1,5 @@
-//! Metadata as federations and people write it: with any prefixes, comments, white space and line ends.
+//! Tests with realistic metadata, which has arbitrary prefixes, comments, white space and line
+//! endings.
 
 mod document;
 mod identity_provider;
@@ -18,7 +19,7 @@ fn time(text: &str) -> Timestamp {
     text.parse().unwrap()
 }
 
-/// Takes unsigned text at [`NOW`].
+/// Accepts unsigned metadata at [`NOW`].
 fn trust_unsigned() -> TrustPolicy<'static> {
     TrustPolicy {
         now: time(NOW),
@@ -33,14 +34,14 @@ fn parse_all(text: &str) -> Result<ParsedMetadata, MetadataError> {
     parse_metadata(text.as_bytes(), &trust_unsigned(), |_| true)
 }
 
-/// The only entity of a text.
+/// Parses metadata that must have exactly one entity.
 fn parse_single(text: &str) -> Result<ServiceProvider, MetadataError> {
     let mut entities = parse_all(text)?.entities;
     assert_eq!(entities.len(), 1);
     entities.pop_first().unwrap().1
 }
 
-/// A service with nothing but what must be there.
+/// Returns an SP with only the required elements.
 fn minimal_sp(entity_id: &str, attributes: &str) -> String {
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{entity_id}" {attributes}>

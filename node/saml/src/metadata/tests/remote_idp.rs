@@ -1,4 +1,4 @@
-//! The identity providers in the metadata of one entity or of a federation.
+//! Tests for parsing the metadata of external IdPs.
 
 use super::{NOW, minimal_sp, time};
 use crate::binding::{POST, REDIRECT};
@@ -6,7 +6,8 @@ use crate::metadata::{MetadataError, RemoteIdp, parse_identity_providers};
 use crate::signature::XmlSignatureError::{DigestMismatch, Invalid, Unsigned};
 use crate::testdata::{ec_credential, idp_credential, sign_element, sp_certificate};
 
-/// With parts that do not concern us: a role of WS-Federation, other bindings, a key for encryption, a broken key.
+/// Includes elements that must be ignored: a WS-Federation role, other bindings, an encryption key
+/// and an invalid key.
 fn idp_entity(id: &str) -> String {
     let key = |usage: &str, certificate: &str| {
         format!(
@@ -166,7 +167,7 @@ fn unusable_single_entity_reports_its_error() {
 
 #[test]
 fn group_skips_invalid_and_duplicate_entities() {
-    // Enough for several pieces.
+    // Enough for several chunks.
     let valid_ids: Vec<String> = (10..50)
         .map(|number| format!("urn:example:{number}"))
         .collect();

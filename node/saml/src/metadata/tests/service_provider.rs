@@ -1,4 +1,4 @@
-//! What is read of one service, and where messages to it go.
+//! Tests for parsing SP metadata and selecting endpoints.
 
 use jiff::SignedDuration;
 
@@ -13,7 +13,7 @@ use crate::testdata::{ec_credential, sp_certificate};
 const ARTIFACT: &str = "urn:oasis:names:tc:SAML:2.0:bindings:HTTP-Artifact";
 const SOAP: &str = "urn:oasis:names:tc:SAML:2.0:bindings:SOAP";
 
-/// A service with everything, under prefixes that few others use, and with the line ends of Windows.
+/// Returns an SP with every supported element, unusual prefixes and Windows line endings.
 fn full_sp() -> String {
     let text = format!(
         r#"<?xml version="1.0" encoding="utf-8"?>

@@ -1,4 +1,4 @@
-//! How much time and memory a federation takes.
+//! Measures the time and memory needed to parse a federation.
 //!
 //! `cargo test -p castor-saml --release metadata::tests::size -- --ignored --nocapture`
 
@@ -11,7 +11,7 @@ use crate::signature::sign;
 use crate::testdata::{idp_credential, sp_certificate};
 use crate::xml::{CanonicalXml, XmlWriter};
 
-/// What the system counts for this process, in MiB: `VmRSS` at the moment, `VmHWM` at most.
+/// Returns the current (`VmRSS`) or peak (`VmHWM`) memory use of this process.
 fn memory_mib(name: &str) -> i64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(name)).unwrap();
@@ -46,7 +46,7 @@ fn federation_parses_in_bounded_memory() {
         certificates: Some(&[idp_credential().certificate().clone()]),
         ..trust_unsigned()
     };
-    // Forgets the peak so far.
+    // Reset the peak.
     std::fs::write("/proc/self/clear_refs", "5").unwrap();
     let before = memory_mib("VmRSS");
     let start = std::time::Instant::now();

@@ -1,4 +1,4 @@
-//! What a service shows to people, and who has registered it.
+//! Tests for `UIInfo` and the registration authority.
 
 use super::{minimal_sp, parse_all, parse_single, trust_unsigned};
 use crate::metadata::extract;
@@ -70,7 +70,7 @@ fn registrar_comes_from_entity_or_innermost_group() {
             r#"<EntitiesDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata">{content}</EntitiesDescriptor>"#
         )
     };
-    // Enough for several pieces.
+    // Enough for several chunks.
     let entities_for = |name: &str| -> String {
         let entity = |number| minimal_sp(&format!("{name}/{number}"), "");
         (0..400).map(entity).collect()
