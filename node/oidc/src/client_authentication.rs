@@ -1,6 +1,8 @@
-//! Who a client is: by a secret in a header or in the body, by a signed assertion, or by its name alone.
+//! Client authentication with a secret in the header or body, with a signed assertion, or with the
+//! client id alone.
 //!
-//! Clients encode the same secret in different ways, so a header has several readings. The first is that of the standard.
+//! Clients encode Basic credentials in different ways, so one header is decoded into several
+//! candidates. The standard decoding comes first.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -16,7 +18,7 @@ use crate::jws::{self, JwtKind, UnverifiedJwt};
 use crate::parameters::{ParameterLimits, Parameters};
 use crate::{ParameterError, Secret};
 
-/// Longest header, in bytes. Its texts may be encoded twice.
+/// Allows for values that are encoded twice.
 const MAX_HEADER_BYTES: usize = 4 * (MAX_CLIENT_ID_BYTES + MAX_SECRET_BYTES);
 
 const MAX_SECRET_BYTES: usize = 1024;
@@ -30,50 +32,49 @@ const PARAMETER_LIMITS: &ParameterLimits = &[
 
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-/// How far the clocks of clients may be wrong.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 
-/// Longest life of an assertion. Some libraries give it an hour.
+/// Some libraries issue assertions that are valid for an hour.
 const MAX_ASSERTION_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
-/// The same without `iat` and `nbf`.
+/// The limit for an assertion without `iat` and `nbf`.
 const MAX_UNDATED_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 
-/// Why a client is not who it says. Every one of them is `invalid_client`, except for parameters.
+/// Why client authentication failed. All but parameter errors are reported as `invalid_client`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientAuthError {
     /// A parameter is missing, repeated or too long.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    /// It is not `Basic` with a name and a secret.
+    /// The header is not `Basic` with a client id and a secret.
     #[error("the Authorization header is malformed")]
     MalformedHeader,
-    /// Header and body differ, or there is a secret beside an assertion.
+    /// The header and the body disagree, or there is both a secret and an assertion.
     #[error("the client uses more than one authentication method")]
     MultipleMethods,
     /// The assertion cannot be verified.
     #[error("the client assertion is refused: {0}")]
     Assertion(#[from] jws::JwsError),
-    /// It is meant for another server, or speaks of another client.
+    /// The assertion is for another server or another client.
     #[error("the claim {0} of the client assertion is wrong")]
     InvalidClaim(&'static str),
-    /// It has expired, lives for more than an hour, or comes from the future.
+    /// The assertion has expired, is valid for more than an hour, or is not valid yet.
     #[error("the client assertion is not valid at this time")]
     InvalidTime,
 }
 
-/// What a client says about itself. Nothing is verified yet.
+/// The unverified id and credential that a client presents.
 #[derive(Clone, Debug)]
 pub struct UnverifiedClient {
-    /// The ways to read its name. The definition is that of the first one that has any.
+    /// The possible decodings of the client id. The first one that is registered applies.
     pub client_ids: Vec<String>,
-    /// How it proves who it is.
+    /// The credential to verify.
     pub credential: ClientCredential,
 }
 
-/// How a client proves who it is.
+/// The credential with which a client authenticates.
 #[derive(Clone, Debug)]
 pub enum ClientCredential {
-    /// Not at all, which is good only for definitions without a secret.
+    /// No credential. Acceptable only for public clients.
     None,
     /// `client_secret_basic` or `client_secret_post`.
     Secret(SecretCandidates),
@@ -81,12 +82,12 @@ pub enum ClientCredential {
     Assertion(ClientAssertion),
 }
 
-/// The ways to read a secret.
+/// The possible decodings of a presented secret.
 #[derive(Clone, Debug)]
 pub struct SecretCandidates(Vec<Secret>);
 
 impl SecretCandidates {
-    /// Whether one of them is the client's secret. The time that this takes tells nothing about the secret.
+    /// Returns whether a candidate equals `secret`. The comparison takes constant time.
     #[must_use]
     pub fn contains(&self, secret: &str) -> bool {
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
@@ -94,7 +95,7 @@ impl SecretCandidates {
         let is_equal = |candidate: &Secret| {
             verify_slices_are_equal(hash(candidate).as_ref(), expected.as_ref()).is_ok()
         };
-        // All of them, also after a match.
+        // Do not stop at the first match.
         let matches = self
             .0
             .iter()
@@ -104,11 +105,12 @@ impl SecretCandidates {
     }
 }
 
-/// Reads the header `Authorization`, if there is one, and the fields of the body.
+/// Extracts the client's credentials from the `Authorization` header and the form body.
 ///
 /// # Errors
 ///
-/// No client, or more than one way. The same secret in both places does no harm, and some clients send it.
+/// Fails if there is no client id, or more than one authentication method. The same secret in both
+/// places is accepted, because it is harmless and some clients send it.
 pub fn parse_credentials<'a>(
     authorization: Option<&str>,
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -160,7 +162,7 @@ pub fn parse_credentials<'a>(
     })
 }
 
-/// The header `Authorization: Basic`.
+/// The content of an `Authorization: Basic` header.
 struct BasicAuth {
     client_ids: Vec<String>,
     secrets: SecretCandidates,
@@ -194,7 +196,7 @@ impl BasicAuth {
     }
 }
 
-/// The texts that a client may mean: form-encoded, as RFC 6749 wants it, or as it is, in UTF-8 or Latin-1.
+/// Decodes a value as form-encoded (RFC 6749), as raw UTF-8 and as raw Latin-1, without duplicates.
 fn decode_candidates(bytes: &[u8]) -> Vec<Secret> {
     let spaced = bytes.iter().map(|b| if *b == b'+' { b' ' } else { *b });
     let spaced: Zeroizing<Vec<u8>> = Zeroizing::new(spaced.collect());
@@ -214,27 +216,29 @@ fn decode_candidates(bytes: &[u8]) -> Vec<Secret> {
     candidates
 }
 
-/// A signed token by which a client proves who it is.
+/// A signed JWT with which a client authenticates.
 #[derive(Clone, Debug)]
 pub struct ClientAssertion(Secret);
 
-/// An assertion that is good once.
+/// A valid assertion that must still be checked for replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedClientAssertion {
-    /// Names the assertion among those of its client. Accept it once in the whole cluster.
+    /// Identifies the assertion within its client. The caller must accept it only once in the whole
+    /// cluster.
     pub jti: String,
-    /// When the client made it. If it does not say so, five minutes before it expires.
+    /// `iat`, or else `nbf`, or else five minutes before `exp`.
     pub issued_at: Timestamp,
-    /// Remember `jti` until then.
+    /// The caller must remember `jti` until this time.
     pub expires_at: Timestamp,
 }
 
 impl ClientAssertion {
-    /// Verifies the assertion of a client with its keys. `audiences` are our issuer and the address of the endpoint.
+    /// Verifies the assertion with the client's keys. `audiences` are our issuer and the URL of the
+    /// endpoint.
     ///
     /// # Errors
     ///
-    /// Another client's key, another server, a wrong time.
+    /// Fails if the signature, client, audience or time is wrong.
     pub fn verify(
         &self,
         client_id: &str,
@@ -275,7 +279,7 @@ impl ClientAssertion {
         }
         let jti = claims.string("jti")?.filter(|jti| !jti.is_empty());
         Ok(VerifiedClientAssertion {
-            // Not the signature: anybody can make a second one of ES256 from the first.
+            // The fallback hash excludes the signature, because ES256 signatures are malleable.
             jti: match jti {
                 Some(jti) => jti.to_owned(),
                 None => crate::token::s256_challenge(UnverifiedJwt::parse(&self.0)?.signing_input),
@@ -401,7 +405,7 @@ mod tests {
         assert_eq!(parse_credentials(None, []).unwrap_err(), missing.into());
     }
 
-    /// Signs claims, some of which are changed, and verifies them at second 1,000.
+    /// Signs an assertion with some claims overridden, and verifies it at second 1,000.
     fn verify_with(overrides: &Value) -> Result<VerifiedClientAssertion, ClientAuthError> {
         let mut claims = json!({
             "iss": "app", "sub": "app", "aud": ISSUER, "exp": 1060, "iat": 1000, "jti": "1",

@@ -1,14 +1,15 @@
-//! Codes for devices on which nobody can sign in (RFC 8628).
+//! User codes and responses of the device authorization grant (RFC 8628).
 
 use serde_json::{Value, json};
 
-/// Consonants only, so that no code is a word, and without Y, which some languages take for a vowel.
+/// Consonants only, so that no code spells a word. Y is omitted because it is a vowel in some
+/// languages.
 const ALPHABET: &[u8; 20] = b"BCDFGHJKLMNPQRSTVWXZ";
 const CODE_LEN: usize = 8;
-/// People may write blanks and hyphens anywhere.
+/// Leaves room for spaces and hyphens, which users may enter anywhere.
 const MAX_INPUT_BYTES: usize = 64;
 
-/// The code that a person types: 8 letters, which are 34 bits.
+/// The code that the user enters: 8 letters, or 34 bits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UserCode(String);
 
@@ -19,7 +20,7 @@ impl std::fmt::Debug for UserCode {
 }
 
 impl UserCode {
-    /// Makes a code from a random number.
+    /// Creates a code from a random number.
     #[must_use]
     pub fn new(random: u128) -> Self {
         let mut rest = random;
@@ -31,7 +32,7 @@ impl UserCode {
         Self(chars.collect())
     }
 
-    /// Reads what somebody has typed, in any case, with or without hyphen; `None` if it is no code.
+    /// Parses user input, ignoring case and separators.
     #[must_use]
     pub fn parse(input: &str) -> Option<Self> {
         if input.len() > MAX_INPUT_BYTES {
@@ -43,13 +44,13 @@ impl UserCode {
         is_valid.then_some(Self(code))
     }
 
-    /// The letters.
+    /// Returns the code without a hyphen.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The code as devices show it: `BCDF-GHJK`.
+    /// Formats the code for display, as in `BCDF-GHJK`.
     #[must_use]
     pub fn to_hyphenated(&self) -> String {
         let (first, last) = self.0.split_at(CODE_LEN / 2);
@@ -57,22 +58,22 @@ impl UserCode {
     }
 }
 
-/// What a device gets when it begins. The answer needs the header `Cache-Control: no-store`.
+/// The response to a device authorization request. It must be sent with `Cache-Control: no-store`.
 pub struct DeviceAuthorizationResponse<'a> {
-    /// For the device alone.
+    /// The secret with which the device polls.
     pub device_code: &'a str,
-    /// For the person.
+    /// The code that the device displays.
     pub user_code: &'a UserCode,
-    /// Where the person types it.
+    /// The page where the user enters the code.
     pub verification_uri: &'a str,
     /// Seconds until both codes expire.
     pub expires_in: u64,
-    /// Seconds between two questions of the device.
+    /// The polling interval, in seconds.
     pub interval: u64,
 }
 
 impl DeviceAuthorizationResponse<'_> {
-    /// The body of the answer.
+    /// Returns the response body.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let user_code = self.user_code.to_hyphenated();

@@ -1,44 +1,44 @@
-//! The document in which a provider describes itself.
+//! The provider's OpenID Connect discovery document.
 
 use serde_json::{Value, json};
 
-/// Where the endpoints of a provider are, and what it can do.
+/// The endpoints and capabilities of a provider.
 ///
-/// List only what works: clients choose by this document.
+/// Clients configure themselves from this document, so it must list only features that work.
 #[derive(Clone, Debug, Default)]
 pub struct DiscoveryDocument {
-    /// Byte by byte the `iss` of all tokens and answers.
+    /// Must equal the `iss` of all tokens and responses, byte for byte.
     pub issuer: String,
-    /// Where browsers bring requests.
+    /// Receives authorization requests from browsers.
     pub authorization_endpoint: String,
-    /// Where codes become tokens.
+    /// Exchanges grants for tokens.
     pub token_endpoint: String,
-    /// Where applications learn about a person.
+    /// Returns claims about the user.
     pub userinfo_endpoint: String,
-    /// Where the public keys are.
+    /// Publishes the public keys.
     pub jwks_uri: String,
-    /// Where browsers sign out.
+    /// Receives logout requests from browsers.
     pub end_session_endpoint: String,
-    /// Where services ask what a token is good for.
+    /// Returns the status and claims of a token.
     pub introspection_endpoint: String,
-    /// Where applications give tokens back.
+    /// Revokes tokens.
     pub revocation_endpoint: String,
-    /// Where devices without a browser begin, if they may.
+    /// Starts the device authorization grant, if that is enabled.
     pub device_authorization_endpoint: Option<String>,
     /// The algorithms that the keys can sign with. RS256 must be one of them.
     pub algorithms: Vec<&'static str>,
-    /// Values of `scope`.
+    /// The supported scopes.
     pub scopes: Vec<String>,
-    /// Names of claims that people here can have.
+    /// The supported claims.
     pub claims: Vec<String>,
-    /// Values of `acr`.
+    /// The supported authentication levels.
     pub acr_values: Vec<String>,
     /// Languages of the pages.
     pub ui_locales: Vec<String>,
 }
 
 impl DiscoveryDocument {
-    /// The document. A list may be empty, and is never `null`.
+    /// Returns the document as JSON. An array may be empty, but is never `null`.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut grants = vec!["authorization_code", "refresh_token", "client_credentials"];

@@ -1,6 +1,8 @@
-//! Messages of Duo's Universal Prompt: a dialect of OpenID Connect in which the client's secret signs everything.
+//! Messages of Duo's Universal Prompt, a variant of OpenID Connect in which the client secret signs
+//! all tokens.
 //!
-//! Nothing else in this crate accepts HS512, because a secret that two parties have proves nothing to a third.
+//! Nothing else in this crate accepts HS512, because a shared secret proves nothing to a third
+//! party.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -11,21 +13,20 @@ use serde_json::{Value, json};
 
 use crate::jws::{self, ClaimsSet};
 
-/// Longest `state` that Duo takes, in characters.
+/// The longest `state` that Duo accepts.
 pub const MAX_STATE_CHARS: usize = 1024;
 
 const HEALTH_CHECK_PATH: &str = "/oauth/v1/health_check";
 const AUTHORIZE_PATH: &str = "/oauth/v1/authorize";
 const TOKEN_PATH: &str = "/oauth/v1/token";
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
-/// How long our tokens are good, in seconds. Duo allows 300, which a clock that is a little ahead would exceed.
+/// Duo allows 300 seconds. The margin is for a clock that is slightly ahead.
 const TOKEN_LIFETIME_SECS: i64 = 240;
-/// How far Duo's clock may be from ours, in seconds.
+/// The allowed clock skew between Duo and this node.
 const LEEWAY_SECS: i64 = 60;
-/// Most characters of one of Duo's texts that are kept.
 const MAX_LOG_CHARS: usize = 200;
 
-/// An application at Duo.
+/// The credentials of an application that is registered with Duo.
 #[derive(Clone, Copy)]
 pub struct DuoClient<'a> {
     /// The API host.
@@ -34,54 +35,56 @@ pub struct DuoClient<'a> {
     pub id: &'a str,
     /// The client secret.
     pub secret: &'a str,
-    /// Where Duo sends browsers back to; always the same.
+    /// The fixed URL to which Duo redirects the browser.
     pub redirect_uri: &'a str,
 }
 
-/// What Duo is asked about one sign-in, and what its answer has to fit.
+/// The parameters of one login, which Duo's token must match.
 #[derive(Clone, Copy)]
 pub struct DuoPrompt<'a> {
-    /// The name of the person at Duo.
+    /// The user name at Duo.
     pub user: &'a str,
-    /// A random text of more than 16 characters.
+    /// A random string of more than 16 characters.
     pub nonce: &'a str,
 }
 
-/// A form for Duo.
+/// A POST request to Duo.
 pub struct DuoRequest {
-    /// Where it goes.
+    /// The endpoint URL.
     pub url: String,
-    /// The encoded fields.
+    /// The form-encoded body.
     pub form: String,
 }
 
-/// Why an answer of Duo does not count.
+/// Why a response from Duo is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DuoProtocolError {
-    /// Duo does not take our request, and says this.
+    /// Duo rejected the request with this message.
     #[error("Duo refused the request: {0}")]
     Rejected(String),
-    /// It is no answer of Duo.
+    /// The body is not a Duo response.
     #[error("the response is not a valid Duo response")]
     MalformedResponse,
     /// See [`jws::DuoProtocolError`].
     #[error(transparent)]
     Token(#[from] jws::JwsError),
-    /// The token is for another person, sign-in, client or time.
+    /// The token is for another user, login, client or time.
     #[error("the claim {0} of Duo's token does not match this login")]
     ClaimMismatch(&'static str),
-    /// The token says that the person may not come in.
+    /// Duo denied the login.
     #[error("Duo denied the login: {0}")]
     Denied(String),
 }
 
 impl DuoClient<'_> {
-    /// Asks whether Duo works, and knows this client. `jti` is a random text of 36 characters.
+    /// Builds a request that checks that Duo is available and knows this client. `jti` is a random
+    /// string of 36 characters.
     pub fn health_check_request(&self, jti: &str, now: Timestamp) -> DuoRequest {
         self.build_request(HEALTH_CHECK_PATH, &[], jti, now)
     }
 
-    /// Where the browser goes. `state` comes back with it, and has 22 to [`MAX_STATE_CHARS`] characters.
+    /// Returns the URL to redirect the browser to. Duo returns `state`, which must have 22 to
+    /// [`MAX_STATE_CHARS`] characters.
     pub fn authorization_url(&self, prompt: DuoPrompt<'_>, state: &str, now: Timestamp) -> String {
         let request = self.sign(&json!({
             "scope": "openid",
@@ -103,7 +106,7 @@ impl DuoClient<'_> {
         format!("{}?{query}&request={request}", self.url(AUTHORIZE_PATH))
     }
 
-    /// Asks what became of the sign-in whose code the browser has brought.
+    /// Builds the request that exchanges an authorization code for the result of the login.
     pub fn token_request(&self, code: &str, jti: &str, now: Timestamp) -> DuoRequest {
         let fields = [
             ("grant_type", "authorization_code"),
@@ -114,11 +117,12 @@ impl DuoClient<'_> {
         self.build_request(TOKEN_PATH, &fields, jti, now)
     }
 
-    /// Judges the answer to [`DuoClient::token_request`]. Returns how the person got through, for the audit log.
+    /// Verifies the response to [`DuoClient::token_request`]. Returns how the user authenticated,
+    /// for the audit log.
     ///
     /// # Errors
     ///
-    /// Everything but Duo's consent to this very sign-in.
+    /// Fails unless Duo approved this particular login.
     pub fn verify_token_response(
         &self,
         body: &[u8],
@@ -211,7 +215,7 @@ impl DuoClient<'_> {
     }
 }
 
-/// Judges the answer to [`DuoClient::health_check_request`].
+/// Checks the response to [`DuoClient::health_check_request`].
 ///
 /// # Errors
 ///
@@ -225,13 +229,13 @@ pub fn check_health_response(body: &[u8]) -> Result<(), DuoProtocolError> {
     }
 }
 
-/// A text from outside as a log can have it: short, and on one line.
+/// Truncates untrusted text and removes control characters, so that it can be logged.
 pub fn sanitize_for_log(text: &str) -> String {
     let printable = text.chars().filter(|c| !c.is_control());
     printable.take(MAX_LOG_CHARS).collect()
 }
 
-/// Duo says `invalid_client` to every mistake, so the details matter.
+/// Keeps all details, because Duo reports every error as `invalid_client`.
 fn parse_error(response: &Value) -> DuoProtocolError {
     let names = ["message", "message_detail", "error", "error_description"];
     match format_members(response, &names) {
@@ -240,7 +244,7 @@ fn parse_error(response: &Value) -> DuoProtocolError {
     }
 }
 
-/// Those of these members that are texts, each with its name.
+/// Formats the named members as `name=value`, skipping those that are not strings.
 fn format_members(object: &Value, names: &[&str]) -> String {
     let format_member = |name: &&str| {
         Some(format!(

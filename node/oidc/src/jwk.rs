@@ -1,6 +1,7 @@
-//! JSON Web Keys (RFC 7517): RSA and P-256, for signatures.
+//! JSON Web Keys (RFC 7517) for RSA and P-256 signatures.
 //!
-//! Sets come from clients, from other providers and, with private keys, from Apereo CAS.
+//! Public key sets come from clients and other providers. Private keys come from the keystore of
+//! Apereo CAS.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rsa::KeyPairComponents;
@@ -16,48 +17,48 @@ use zeroize::Zeroizing;
 
 use crate::Secret;
 
-/// Longest set that is read, in bytes. Some providers add certificates to each key.
+/// The size limit of a key set. Some providers add certificates to each key.
 pub const MAX_JWKS_BYTES: usize = 128 * 1024;
 
-/// Most keys in a set. Each may be tried on a signature.
+/// The maximum number of keys in a set. Verifying a signature may try them all.
 pub const MAX_KEYS: usize = 64;
 
-/// Why a set of keys cannot be used.
+/// Why a key set cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwksError {
     /// See [`MAX_JWKS_BYTES`] and [`MAX_KEYS`].
     #[error("the key set has more than {MAX_JWKS_BYTES} bytes or {MAX_KEYS} keys")]
     TooLong,
-    /// It is another text, or a member has the wrong type.
+    /// The input is not a key set, or a member has the wrong type.
     #[error("not a JSON Web Key Set: expected a list `keys`")]
     Malformed,
-    /// Keys for encryption and unknown algorithms do not count.
+    /// There is no key other than encryption keys and keys for unknown algorithms.
     #[error("the key set has no key for RS256 (2048 to 8192 bits) or ES256 signatures")]
     NoSigningKey,
-    /// Tokens could not name it.
+    /// A private key has no id by which tokens could refer to it.
     #[error("a private key has no `kid`")]
     MissingKid,
-    /// The key with this `kid`.
+    /// The private key with this `kid` is incomplete or unsupported.
     #[error("the private key `{0}` is neither a complete RSA key (with p and q) nor P-256")]
     InvalidPrivateKey(String),
-    /// It is unclear whether the key with this `kid` signs.
+    /// The key with this `kid` has an unknown `state`.
     #[error("the private key `{0}` has a `state` other than 0, 1 and 2")]
     InvalidState(String),
 }
 
-/// A public key, and the id by which tokens name it.
+/// A public key with its key id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Jwk {
-    /// Its id. Ours always have one.
+    /// The key id. Castor's own keys always have one.
     pub kid: Option<String>,
-    /// Verifies.
+    /// The verification key.
     pub key: PublicKey,
     /// The only issuer for which it may sign. Entra ID publishes the keys of several issuers in one set.
     pub issuer: Option<String>,
 }
 
 impl Jwk {
-    /// The key as a set has it.
+    /// Returns the key as an entry of a key set.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut jwk = required_members(&self.key);
@@ -70,13 +71,13 @@ impl Jwk {
     }
 }
 
-/// The document that a provider publishes.
+/// Builds the key set that a provider publishes.
 #[must_use]
 pub fn to_jwks<'a>(keys: impl IntoIterator<Item = &'a Jwk>) -> Value {
     json!({ "keys": keys.into_iter().map(Jwk::to_json).collect::<Vec<_>>() })
 }
 
-/// The name of the algorithm that a key signs with.
+/// Returns the JWS algorithm for a key type.
 #[must_use]
 pub fn algorithm(kind: KeyKind) -> &'static str {
     match kind {
@@ -85,7 +86,7 @@ pub fn algorithm(kind: KeyKind) -> &'static str {
     }
 }
 
-/// The thumbprint of a key (RFC 7638), a good `kid` for a new one.
+/// Computes the thumbprint of a key (RFC 7638), which is suitable as the `kid` of a new key.
 #[must_use]
 pub fn thumbprint(key: &PublicKey) -> String {
     BASE64.encode(digest(
@@ -94,7 +95,7 @@ pub fn thumbprint(key: &PublicKey) -> String {
     ))
 }
 
-/// In alphabetical order, as the thumbprint needs them.
+/// The members are in alphabetical order, as the thumbprint requires.
 fn required_members(key: &PublicKey) -> Value {
     match key.components() {
         PublicKeyComponents::Rsa { modulus, exponent } => {
@@ -106,13 +107,13 @@ fn required_members(key: &PublicKey) -> Value {
     }
 }
 
-/// Reads the public keys of a client or of another provider.
+/// Parses the public keys of a client or another provider.
 ///
-/// Keys for other purposes or algorithms are left out, as the standard says: a set may be ahead of us.
+/// As the standard specifies, keys for other purposes or unknown algorithms are skipped.
 ///
 /// # Errors
 ///
-/// No set, or no key that is left.
+/// Fails if the set is malformed or has no usable key.
 pub fn parse_jwks(text: &str) -> Result<Vec<Jwk>, JwksError> {
     let keys = parse_keys::<Value>(text)?.into_iter().filter_map(|key| {
         let key: RawJwk = serde_json::from_value(key).ok()?;
@@ -132,34 +133,34 @@ pub fn parse_jwks(text: &str) -> Result<Vec<Jwk>, JwksError> {
     }
 }
 
-/// What Apereo CAS uses a key for at the moment.
+/// The rotation state of a key in an Apereo CAS keystore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeystoreKeyState {
-    /// It signs.
+    /// The key in use.
     #[default]
     Current,
-    /// It will sign after the next rotation, and is published already.
+    /// Already published, and used after the next rotation.
     Next,
-    /// It signed before the last rotation, and is still published.
+    /// Used before the last rotation, and still published.
     Old,
 }
 
 /// A private key of an Apereo CAS server.
 #[derive(Debug)]
 pub struct PrivateJwk {
-    /// The id by which the tokens of that server name it.
+    /// The key id in that server's tokens.
     pub kid: String,
-    /// What it is used for.
+    /// The rotation state.
     pub state: KeystoreKeyState,
-    /// Signs.
+    /// The signing key.
     pub key: PrivateKey,
 }
 
-/// Reads the file `keystore.jwks` of Apereo CAS, without the keys for encryption.
+/// Parses the `keystore.jwks` file of Apereo CAS, skipping encryption keys.
 ///
 /// # Errors
 ///
-/// No set, no key for signatures, or one that cannot be used.
+/// Fails if the set is malformed, has no signing key, or has an unusable one.
 pub fn parse_keystore(text: &str) -> Result<Vec<PrivateJwk>, JwksError> {
     let keys: Vec<RawJwk> = parse_keys(text)?;
     let keys = keys.iter().filter(|key| key.is_for_signatures());
@@ -193,7 +194,7 @@ fn parse_keys<'a, T: Deserialize<'a>>(text: &'a str) -> Result<Vec<T>, JwksError
     if text.len() > MAX_JWKS_BYTES {
         return Err(JwksError::TooLong);
     }
-    // The library's own message may quote a secret.
+    // Discard the parser's message, which may quote a secret.
     let set: RawJwks<T> = serde_json::from_str(text).map_err(|_| JwksError::Malformed)?;
     if set.keys.len() > MAX_KEYS {
         return Err(JwksError::TooLong);
@@ -201,7 +202,7 @@ fn parse_keys<'a, T: Deserialize<'a>>(text: &'a str) -> Result<Vec<T>, JwksError
     Ok(set.keys)
 }
 
-/// A key as it is written. Unknown members are ignored.
+/// The JSON form of a key. Unknown members are ignored.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct RawJwk {
@@ -221,7 +222,7 @@ struct RawJwk {
     dp: Secret,
     dq: Secret,
     qi: Secret,
-    /// Other programs may mean something else by it.
+    /// Untyped, because other software may use this member differently.
     state: Value,
     issuer: Value,
 }
@@ -274,7 +275,7 @@ impl RawJwk {
     }
 }
 
-/// A number without leading zeros, which some programs write.
+/// Strips the leading zeros that some implementations write.
 fn decode_integer(text: &str) -> Option<Vec<u8>> {
     let bytes = BASE64.decode(text).ok()?;
     Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
@@ -298,7 +299,7 @@ mod tests {
                 ("ec-next", KeystoreKeyState::Next)
             ]
         );
-        // The ids are there, but no secret.
+        // The debug output has the ids, but no key material.
         assert!(format!("{keys:?}").len() < 200, "{keys:?}");
     }
 

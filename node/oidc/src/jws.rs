@@ -1,6 +1,7 @@
-//! Signed tokens: JSON Web Signatures in the compact form (RFC 7515), with claims (RFC 7519).
+//! Signed JSON Web Tokens (RFC 7519) in the JWS compact serialization (RFC 7515).
 //!
-//! The key decides the algorithm. What a header says about it must agree, and never chooses.
+//! The key determines the algorithm. The `alg` header must match it, and is never used to select
+//! one.
 
 use std::fmt;
 
@@ -13,34 +14,34 @@ use serde_json::{Map, Value, json};
 
 use crate::jwk::{Jwk, algorithm};
 
-/// Longest token that is read, in bytes.
+/// The size limit of a token.
 pub const MAX_JWT_BYTES: usize = 32 * 1024;
 
-/// Why a token does not count.
+/// Why a token cannot be verified or signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwsError {
     /// See [`MAX_JWT_BYTES`].
     #[error("the token is longer than {MAX_JWT_BYTES} bytes")]
     TooLong,
-    /// It has not three parts in base64, two of them JSON objects.
+    /// The token is not three base64 parts, of which the first two are JSON objects.
     #[error("not a signed JWT")]
     Malformed,
-    /// Nobody has signed it, or with a secret that others know, or with an algorithm that we do not have.
+    /// The token is unsigned, or uses a shared secret or an unknown algorithm.
     #[error("the token is not signed with RS256 or ES256")]
     UnsupportedAlgorithm,
-    /// The sender demands something that we do not know.
+    /// The token requires an extension, and none is supported.
     #[error("the token has a header `crit`")]
     CriticalHeader,
-    /// It is a signed token, but for another purpose.
+    /// The `typ` header is for another kind of token.
     #[error("the token is of another type")]
     WrongType,
-    /// A client should fetch the provider's keys again, at most once a minute.
+    /// No key matches. A client should fetch the provider's keys again, at most once a minute.
     #[error("no key matches the token's key id and algorithm")]
     UnknownKey,
-    /// Somebody else made it, or it was changed.
+    /// The token was forged or modified.
     #[error("the signature is wrong")]
     InvalidSignature,
-    /// A claim is missing or has a wrong type, such as a text as `exp`.
+    /// A claim is missing or has the wrong type, such as a string in `exp`.
     #[error("the claim {0} is missing or has a wrong type")]
     InvalidClaim(&'static str),
     /// The cryptographic library failed.
@@ -48,16 +49,17 @@ pub enum JwsError {
     Signing,
 }
 
-/// What a token is for. Its header says so, so that nobody can use one as another.
+/// The purpose of a token. It determines the `typ` header, which prevents one kind from being used
+/// as another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JwtKind {
-    /// Says who signed in.
+    /// Identifies the user who logged in.
     IdToken,
-    /// Says that a session has ended.
+    /// Reports that a session has ended.
     LogoutToken,
-    /// Proves who a client is.
+    /// Authenticates a client.
     ClientAssertion,
-    /// Opens an API (RFC 9068).
+    /// Grants access to an API (RFC 9068).
     AccessToken,
 }
 
@@ -70,7 +72,7 @@ impl JwtKind {
         }
     }
 
-    /// Whether a header may have this type. Logout tokens and access tokens must have one.
+    /// Checks the `typ` header, which is required in logout tokens and access tokens.
     fn allows_typ(self, typ: Option<&str>) -> bool {
         let Some(typ) = typ else {
             return matches!(self, Self::IdToken | Self::ClientAssertion);
@@ -82,7 +84,7 @@ impl JwtKind {
     }
 }
 
-/// Signs claims. The header names the key by `kid`.
+/// Signs the claims, and puts `kid` into the header.
 ///
 /// # Errors
 ///
@@ -104,11 +106,11 @@ pub fn sign(
     Ok(token)
 }
 
-/// Verifies that one of the keys signed a token. Times, issuer and audience are for the caller to check.
+/// Verifies that one of `keys` signed the token. The caller must check times, issuer and audience.
 ///
 /// # Errors
 ///
-/// Everything but a good token.
+/// Fails if the token is malformed, is of another kind, or has no valid signature.
 pub fn verify(token: &str, kind: JwtKind, keys: &[Jwk]) -> Result<ClaimsSet, JwsError> {
     let token = UnverifiedJwt::parse(token)?;
     let header = &token.header;
@@ -121,7 +123,7 @@ pub fn verify(token: &str, kind: JwtKind, keys: &[Jwk]) -> Result<ClaimsSet, Jws
     if !kind.allows_typ(header.typ.as_deref()) {
         return Err(JwsError::WrongType);
     }
-    // A key without an id may be meant, and so may any key if the token names none.
+    // Key ids are compared only if both the key and the token have one.
     let is_candidate = |key: &&Jwk| {
         let kid_matches = key.kid.is_none() || header.kid.is_none() || key.kid == header.kid;
         kid_matches && algorithm(key.key.kind()) == header.alg
@@ -139,7 +141,7 @@ pub fn verify(token: &str, kind: JwtKind, keys: &[Jwk]) -> Result<ClaimsSet, Jws
     Ok(token.claims)
 }
 
-/// Verifies that a shared secret signed a token. Only Duo signs like this.
+/// Verifies a token that is signed with a shared secret. This is only for Duo.
 pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<ClaimsSet, JwsError> {
     let token = UnverifiedJwt::parse(token)?;
     if token.header.crit.is_some() {
@@ -153,7 +155,6 @@ pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<Cl
     }
 }
 
-/// A token that is not verified.
 pub(crate) struct UnverifiedJwt<'a> {
     header: JwsHeader,
     pub(crate) claims: ClaimsSet,
@@ -188,16 +189,16 @@ impl<'a> UnverifiedJwt<'a> {
     }
 }
 
-/// What a token says. `Debug` prints only their names, because the values say who a person is.
+/// The claims of a token. `Debug` prints only the names, because the values identify a user.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClaimsSet(Map<String, Value>);
 
 impl ClaimsSet {
-    /// A text, if it is there.
+    /// Returns a string claim, if present.
     ///
     /// # Errors
     ///
-    /// [`JwsError::InvalidClaim`] if the claim is no text.
+    /// [`JwsError::InvalidClaim`] if the claim is not a string.
     pub fn string(&self, name: &'static str) -> Result<Option<&str>, JwsError> {
         match self.0.get(name) {
             None | Some(Value::Null) => Ok(None),
@@ -206,11 +207,12 @@ impl ClaimsSet {
         }
     }
 
-    /// A moment in seconds since 1970, if it is there. A text does not count as one: who skips it lives for ever.
+    /// Returns a claim that holds a Unix time, if present. A string is an error, because ignoring
+    /// it in `exp` would make the token valid forever.
     ///
     /// # Errors
     ///
-    /// [`JwsError::InvalidClaim`] if the claim is no number, or beyond all dates.
+    /// [`JwsError::InvalidClaim`] if the claim is not a number, or is out of range.
     pub fn timestamp(&self, name: &'static str) -> Result<Option<Timestamp>, JwsError> {
         let seconds = match self.0.get(name) {
             None => return Ok(None),
@@ -223,11 +225,11 @@ impl ClaimsSet {
         time.map(Some).ok_or(JwsError::InvalidClaim(name))
     }
 
-    /// For whom the token is: one text or several.
+    /// Returns `aud`, which may be a string or an array of strings.
     ///
     /// # Errors
     ///
-    /// [`JwsError::InvalidClaim`] if there is none, or something that is no text.
+    /// [`JwsError::InvalidClaim`] if the claim is missing or has another type.
     pub fn audiences(&self) -> Result<Vec<&str>, JwsError> {
         let audiences = match self.0.get("aud") {
             Some(Value::String(audience)) => Some(vec![audience.as_str()]),
@@ -237,7 +239,7 @@ impl ClaimsSet {
         audiences.ok_or(JwsError::InvalidClaim("aud"))
     }
 
-    /// All claims.
+    /// Returns all claims.
     #[must_use]
     pub fn as_map(&self) -> &Map<String, Value> {
         &self.0
@@ -274,7 +276,7 @@ mod tests {
         verify(token, JwtKind::IdToken, &public_keys())
     }
 
-    /// A token with this header, and a signature of the RSA key over it.
+    /// Builds a token with this header, signed with the RSA key.
     fn token_with_header(header: &str) -> String {
         let signing_input = format!("{}.{}", BASE64.encode(header), BASE64.encode("{}"));
         let signature = private_keys()[0]
@@ -299,7 +301,7 @@ mod tests {
         }
     }
 
-    /// RSA signatures have no chance in them.
+    /// RS256 signatures are deterministic.
     #[test]
     fn rsa_signature_matches_rfc_example() {
         let (signing_input, signature) = RS256.rsplit_once('.').unwrap();

@@ -1,17 +1,18 @@
-//! Messages of OpenID Connect and OAuth 2, for the provider and for clients.
+//! OpenID Connect and OAuth 2 messages, for both the provider and the client role.
 //!
 //! - [`jwk`], [`jws`]: keys and signed tokens
-//! - [`claims`], [`subject`]: what tokens say about a sign-in and a person
-//! - [`authorization`], [`redirect_uri`]: what the browser brings from an application, and takes back
-//! - [`client_authentication`], [`token`]: what the application itself sends, and gets
-//! - [`device`]: codes for devices on which nobody can sign in
-//! - [`discovery`]: how a provider describes itself
-//! - [`relying_party`]: what a client reads of that, and when a token counts for it
+//! - [`claims`], [`subject`]: token claims and subject identifiers
+//! - [`authorization`], [`redirect_uri`]: authorization requests and responses
+//! - [`client_authentication`], [`token`]: token requests and responses
+//! - [`device`]: the device authorization grant
+//! - [`discovery`]: the provider's metadata
+//! - [`relying_party`]: discovery and ID token validation in the client role
 //! - [`duo`]: Duo's Universal Prompt
 //!
-//! Nothing here opens a connection, reads a clock or stores anything: times, random texts and expected values are
-//! arguments. So the caller must see to it that a code or an assertion is accepted once. No input from outside panics, and
-//! each has a limit. Secrets, codes and tokens are never printed.
+//! This crate does no I/O, reads no clock and stores nothing. Times, random strings and expected
+//! values are arguments, so the caller must ensure that a code or an assertion is accepted only
+//! once. External input is limited in size and never causes a panic. Secrets, codes and tokens are
+//! never printed.
 
 pub mod authorization;
 pub mod claims;

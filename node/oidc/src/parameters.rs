@@ -1,29 +1,31 @@
-//! The parameters of a request: known ones once and of limited size, unknown ones ignored.
+//! Request parameters. A recognized parameter may occur once and has a size limit. All others are
+//! ignored.
 
-/// What is wrong with a parameter. In answers this is `invalid_request`.
+/// An invalid parameter, which is reported to the client as `invalid_request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParameterError {
-    /// A parameter that the request needs is not there, or empty.
+    /// A required parameter is absent or empty.
     #[error("the parameter {0} is missing")]
     Missing(&'static str),
-    /// A proxy and the server could use different values.
+    /// The parameter occurs more than once, so a proxy and the server could use different values.
     #[error("the parameter {0} is given more than once")]
     Repeated(&'static str),
-    /// No real client sends so much.
+    /// The value exceeds its size limit.
     #[error("the parameter {0} is too long")]
     TooLong(&'static str),
-    /// The value has another form than the standard prescribes.
+    /// The value does not have the format that the standard specifies.
     #[error("the parameter {0} cannot be read")]
     Malformed(&'static str),
 }
 
-/// The parameters that a request may have, each with the most bytes of its value.
+/// The recognized parameters of a request, each with its maximum length in bytes.
 pub(crate) type ParameterLimits = [(&'static str, usize)];
 
-/// The values of `resource`, the one parameter that may be repeated (RFC 8707).
+/// Returns the values of `resource`, the only parameter that may be repeated (RFC 8707).
 ///
 /// # Errors
-/// Together they are too long.
+///
+/// Fails if their total length exceeds the limit.
 pub fn parse_resources<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<Vec<String>, ParameterError> {
@@ -38,7 +40,7 @@ pub fn parse_resources<'a>(
     Ok(resources.into_iter().map(str::to_owned).collect())
 }
 
-/// The known parameters of a request that are not empty. The standard treats an empty value as none.
+/// The recognized, non-empty parameters of a request. The standard treats an empty value as absent.
 pub(crate) struct Parameters<'a>(Vec<(&'static str, &'a str)>);
 
 impl<'a> Parameters<'a> {
@@ -75,7 +77,7 @@ impl<'a> Parameters<'a> {
         self.get(name).ok_or(ParameterError::Missing(name))
     }
 
-    /// A list of words with spaces between them, each word once.
+    /// Splits a space-separated value and removes duplicates.
     pub(crate) fn list(&self, name: &'static str) -> Vec<String> {
         let mut values: Vec<String> = Vec::new();
         for value in self.get(name).unwrap_or_default().split_ascii_whitespace() {

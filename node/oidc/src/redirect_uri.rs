@@ -1,42 +1,43 @@
-//! The address to which a browser takes an answer, and whether it is one of the application's.
+//! Validates redirect URIs and compares them with registered ones.
 //!
-//! [`validate`] comes first. It refuses what browsers, servers and patterns understand in different ways, so that a pattern
-//! sees only plain addresses.
+//! [`validate`] runs before any comparison. It rejects URIs that browsers, servers and patterns
+//! would interpret differently.
 
 use castor_url::Url;
 use percent_encoding::percent_decode_str;
 
-/// Longest address, in bytes.
+/// The size limit of a redirect URI.
 pub const MAX_URI_BYTES: usize = 2048;
 
-/// Why no answer may go to an address, whoever has registered it.
+/// Why a redirect URI is unacceptable, even if it is registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RedirectUriError {
     /// See [`MAX_URI_BYTES`].
     #[error("the redirect URI is longer than {MAX_URI_BYTES} bytes")]
     TooLong,
-    /// Browsers read a backslash as a slash, and leave out line breaks.
+    /// The URI has a forbidden character. Browsers read a backslash as a slash, and drop line
+    /// breaks.
     #[error("the redirect URI contains a backslash, a space or a non-ASCII character")]
     Character,
-    /// The answer would be lost in it.
+    /// The URI has a fragment, which would swallow the response parameters.
     #[error("the redirect URI has a fragment")]
     Fragment,
-    /// The browser would run or read such an address itself.
+    /// The scheme is missing, or is one that the browser would execute or load itself.
     #[error("the redirect URI must use https, http or an app's scheme such as org.example.app")]
     Scheme,
-    /// A user name in front of the host hides the host.
+    /// The host is invalid, or is preceded by a user name that could disguise it.
     #[error("the redirect URI has a user name, or no valid host")]
     Host,
-    /// They lead out of the folder that a pattern allows.
+    /// The path has `.` or `..` segments, which could escape the directory that a pattern allows.
     #[error("the redirect URI has dot segments")]
     DotSegment,
 }
 
-/// Checks an address that came with a request.
+/// Validates the redirect URI of a request.
 ///
 /// # Errors
 ///
-/// It is not plain; see the variants.
+/// Fails if the URI is ambiguous or unsafe.
 pub fn validate(uri: &str) -> Result<(), RedirectUriError> {
     if uri.len() > MAX_URI_BYTES {
         return Err(RedirectUriError::TooLong);
@@ -49,7 +50,7 @@ pub fn validate(uri: &str) -> Result<(), RedirectUriError> {
     }
     let (scheme, rest) = uri.split_once(':').ok_or(RedirectUriError::Scheme)?;
     let is_web = ["http", "https"].contains(&&*scheme.to_ascii_lowercase());
-    // Such as `wiki.example.org:8443/cb`, where somebody has forgotten the scheme.
+    // Catches a missing scheme, as in `wiki.example.org:8443/cb`.
     let is_port = rest.starts_with(|c: char| c.is_ascii_digit());
     if !is_web && (is_port || !is_app_scheme(scheme)) {
         return Err(RedirectUriError::Scheme);
@@ -72,7 +73,7 @@ pub fn validate(uri: &str) -> Result<(), RedirectUriError> {
     Ok(())
 }
 
-/// Whether a native app may have this scheme.
+/// Returns whether a native app may use this scheme.
 #[must_use]
 pub fn is_app_scheme(scheme: &str) -> bool {
     // Browsers or Castor handle these themselves.
@@ -107,7 +108,7 @@ pub fn is_app_scheme(scheme: &str) -> bool {
             .any(|reserved| reserved.eq_ignore_ascii_case(scheme))
 }
 
-/// Whether this is a name or an address, perhaps with a port.
+/// Accepts a host name or an IP address, with an optional port.
 fn is_valid_host(host: &str) -> bool {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => match rest.split_once(']') {
@@ -124,8 +125,8 @@ fn is_valid_host(host: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_host_char) && (port.is_empty() || is_port(port))
 }
 
-/// Whether an address is the registered one: the same text. Only the port of a program on the person's own machine is
-/// free, because the system chooses it (RFC 8252, 7.3).
+/// Compares a URI with a registered one. The match is exact, except that a loopback URI may have
+/// any port, because the operating system assigns it (RFC 8252, 7.3).
 #[must_use]
 pub fn matches_registered(registered: &str, received: &str) -> bool {
     let is_valid = validate(received).is_ok();
@@ -135,7 +136,7 @@ pub fn matches_registered(registered: &str, received: &str) -> bool {
     is_valid && (is_same() || is_same_loopback())
 }
 
-/// The host and what follows the port.
+/// Returns the host of a loopback URI and the part after its port.
 fn split_loopback(uri: &str) -> Option<(&str, &str)> {
     let url = Url::parse(uri).filter(|url| url.scheme() == "http" && url.user_info().is_none())?;
     ["127.0.0.1", "[::1]", "localhost"]

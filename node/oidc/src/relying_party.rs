@@ -1,4 +1,4 @@
-//! The side of a client: what it reads of a provider's discovery document, and when a token counts for it.
+//! The relying party role: parses a provider's discovery document and validates its tokens.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
@@ -7,42 +7,42 @@ use serde_json::{Map, Value};
 use crate::jwk::Jwk;
 use crate::jws::{self, ClaimsSet, JwtKind};
 
-/// Stands for the tenant in the issuer that Entra ID has for many tenants.
+/// The placeholder for the tenant in Entra ID's multi-tenant issuer.
 pub const TENANT_PLACEHOLDER: &str = "{tenantid}";
-/// The one provider that writes its issuer in two ways.
+/// Google's issuer, the only one that is also accepted without its scheme.
 pub const GOOGLE_ISSUER: &str = "https://accounts.google.com";
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
-/// How long a logout token counts. Not every provider gives it an end.
+/// Not every provider sets `exp` in logout tokens.
 const MAX_LOGOUT_TOKEN_AGE: SignedDuration = SignedDuration::from_mins(5);
-/// How deep members of claims are followed.
 const MAX_CLAIM_DEPTH: usize = 4;
 
-/// What a client needs of a discovery document.
+/// The fields of a discovery document that a relying party needs.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct ProviderMetadata {
-    /// The `iss` of its tokens.
+    /// The `iss` of the provider's tokens.
     pub issuer: String,
-    /// Where browsers bring requests.
+    /// Receives authorization requests from browsers.
     pub authorization_endpoint: String,
-    /// Where codes become tokens.
+    /// Exchanges codes for tokens.
     pub token_endpoint: String,
-    /// Where its public keys are.
+    /// Publishes the provider's public keys.
     pub jwks_uri: String,
-    /// Where clients learn more about a person.
+    /// Returns additional claims about the user.
     pub userinfo_endpoint: Option<String>,
-    /// Where browsers sign out.
+    /// Receives logout requests from browsers.
     pub end_session_endpoint: Option<String>,
-    /// How clients may prove who they are; empty if it does not say.
+    /// The supported client authentication methods. Empty if unspecified.
     #[serde(default)]
     pub token_endpoint_auth_methods_supported: Vec<String>,
-    /// Whether each answer has the parameter `iss` (RFC 9207).
+    /// Whether authorization responses include the `iss` parameter (RFC 9207).
     #[serde(default)]
     pub authorization_response_iss_parameter_supported: bool,
 }
 
 impl ProviderMetadata {
-    /// Whether the document belongs to the issuer below which it was found. Otherwise one provider could answer for another.
+    /// Returns whether the document names the issuer from which it was fetched. Without this check,
+    /// one provider could impersonate another.
     #[must_use]
     pub fn matches_issuer(&self, issuer: &str) -> bool {
         let [actual, expected] = [&self.issuer, issuer].map(|url| url.trim_end_matches('/'));
@@ -56,7 +56,7 @@ impl ProviderMetadata {
         }
     }
 
-    /// All of its addresses.
+    /// Returns all endpoint URLs.
     pub fn endpoints(&self) -> impl Iterator<Item = &String> {
         let required = [
             &self.authorization_endpoint,
@@ -68,10 +68,10 @@ impl ProviderMetadata {
     }
 }
 
-/// Why a token does not count for a client.
+/// Why a relying party rejects a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenValidationError {
-    /// It is no token that the provider has signed.
+    /// The token is malformed or not signed by the provider.
     #[error(transparent)]
     Token(#[from] jws::JwsError),
     /// `iss` is wrong.
@@ -83,43 +83,43 @@ pub enum TokenValidationError {
     /// `aud` or `azp` is wrong.
     #[error("the token is for another client")]
     WrongAudience,
-    /// It ended so many seconds ago.
+    /// The token expired this many seconds ago.
     #[error("the token expired {0} s ago; check the clocks")]
     Expired(i64),
-    /// It begins in so many seconds.
+    /// The token becomes valid in this many seconds.
     #[error("the token was issued {0} s in the future; check the clocks")]
     NotYetValid(i64),
     /// `nonce` is wrong.
     #[error("the token's nonce does not match the request")]
     WrongNonce,
-    /// A token for a logout is none.
+    /// A logout token lacks the logout event, or has a nonce.
     #[error("the token is for another purpose")]
     NotLogoutToken,
 }
 
-/// What a token must fit.
+/// Validates the tokens that one provider issues to one client.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenValidator<'a> {
-    /// As the discovery document has it.
+    /// The issuer from the discovery document.
     pub issuer: &'a str,
-    /// The tenants that count; empty for a provider without tenants.
+    /// The allowed tenants. Empty for a provider without tenants.
     pub tenants: &'a [String],
-    /// What the provider calls the client.
+    /// Our client id at the provider.
     pub client_id: &'a str,
     /// The keys of the provider.
     pub keys: &'a [Jwk],
-    /// The present time.
+    /// The current time.
     pub now: Timestamp,
-    /// How far the clock of the provider may differ.
+    /// The allowed clock skew.
     pub skew: SignedDuration,
 }
 
 impl TokenValidator<'_> {
-    /// Verifies an id token. After a refresh it has no nonce.
+    /// Verifies an ID token. `nonce` is `None` after a refresh.
     ///
     /// # Errors
     ///
-    /// Nobody is signed in.
+    /// Fails if the signature or a claim is invalid.
     pub fn verify_id_token(
         &self,
         token: &str,
@@ -139,13 +139,14 @@ impl TokenValidator<'_> {
         }
     }
 
-    /// Verifies a token that ends sessions: that of `sid`, or without it all of `sub`.
+    /// Verifies a logout token. It ends the session `sid`, or all sessions of `sub` if there is no
+    /// `sid`.
     ///
     /// # Errors
     ///
-    /// No session ends.
+    /// Fails if the signature or a claim is invalid.
     pub fn verify_logout_token(&self, token: &str) -> Result<ClaimsSet, TokenValidationError> {
-        // The standard only recommends a type of its own.
+        // The standard recommends the type `logout+jwt`, but does not require it.
         let claims = match self.verify_signature(token, JwtKind::LogoutToken) {
             Err(jws::JwsError::WrongType) => self.verify_signature(token, JwtKind::IdToken),
             verified => verified,
@@ -174,10 +175,11 @@ impl TokenValidator<'_> {
         }
     }
 
-    /// Verifies a signed response of userinfo. The caller compares `sub`.
+    /// Verifies a signed userinfo response. The caller must compare `sub`.
     ///
     /// # Errors
-    /// The provider has not signed it, or for another client.
+    ///
+    /// Fails if the signature is invalid, or the response is for another client.
     pub fn verify_userinfo(&self, token: &str) -> Result<ClaimsSet, TokenValidationError> {
         let claims = self.verify_signature(token, JwtKind::IdToken)?;
         match claims.audiences() {
@@ -255,7 +257,8 @@ impl TokenValidator<'_> {
     }
 }
 
-/// Claims as names with texts. Members of an object are called `claim.member`, unless a claim has this very name.
+/// Converts claims to string attributes. A member of an object is named `claim.member`, unless a
+/// claim already has that name.
 #[must_use]
 pub fn flatten_claims(claims: &Map<String, Value>) -> Vec<(String, Vec<String>)> {
     let to_string = |value: &Value| match value {
@@ -298,7 +301,7 @@ mod tests {
     const ISSUER: &str = "https://id.example.edu";
     const NOW: i64 = 1_900_000_000;
 
-    /// What a provider with this issuer and these tenants makes of a token with some claims changed; `null` removes one.
+    /// Signs and validates a token with some claims overridden. `null` removes a claim.
     fn validate(
         (issuer, tenants): (&str, &[String]),
         kind: JwtKind,

@@ -1,4 +1,4 @@
-//! Text that must not appear in logs.
+//! A string type for values that must not appear in logs.
 
 use std::fmt;
 use std::ops::Deref;

@@ -1,15 +1,17 @@
-//! Names of people that differ between applications.
+//! Pairwise subject identifiers.
 
 use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// The pairwise `sub` of a person, equal to that of Apereo CAS, so that nobody loses an account.
+/// Computes a user's pairwise `sub`. The result equals that of Apereo CAS, so users keep their
+/// accounts after a migration.
 ///
-/// Applications of one sector see the same name. The sector is a text that the caller takes from the definition, and may
-/// be empty.
+/// All clients of one sector get the same value. The sector comes from the service definition and
+/// may be empty.
 ///
-/// *Security*: whoever knows the salt can find out the person. Another salt makes everybody a stranger.
+/// *Security*: anyone who knows the salt can identify the user. Changing the salt changes every
+/// subject.
 #[must_use]
 pub fn pairwise(sector: &str, user: &str, salt: &str) -> String {
     let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);

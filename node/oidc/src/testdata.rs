@@ -1,10 +1,10 @@
-//! Keys for tests: those of RFC 7515, A.2 and A.3, in a file as Apereo CAS writes it.
+//! The test keys of RFC 7515, A.2 and A.3, in the keystore format of Apereo CAS.
 
 use crate::jwk::{Jwk, PrivateJwk, parse_keystore};
 
 pub(crate) const KEYSTORE: &str = include_str!("../testdata/keystore.jwks");
 
-/// An RSA key and an EC key.
+/// Returns an RSA key and an EC key.
 pub(crate) fn private_keys() -> Vec<PrivateJwk> {
     parse_keystore(KEYSTORE).unwrap()
 }

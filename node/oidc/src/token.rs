@@ -1,4 +1,4 @@
-//! Requests to the token endpoint, and its answers.
+//! Requests and responses of the token endpoint.
 
 use std::fmt;
 
@@ -23,58 +23,59 @@ const PARAMETER_LIMITS: &ParameterLimits = &[
     ("scope", 2048),
 ];
 
-/// What devices that knew Apereo CAS send as `response_type`, in place of a `grant_type`.
+/// The `response_type` that devices written for Apereo CAS send instead of a `grant_type`.
 pub const DEVICE_CODE_RESPONSE_TYPE: &str = "device_code";
 
-/// Longest code or refresh token, in bytes.
+/// The size limit of a code or a refresh token.
 const MAX_TOKEN_BYTES: usize = 4096;
 
-/// Why a client gets no token. The text is for its developers.
+/// An error response of the token endpoint. The message is for the client's developers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OAuthTokenError {
     /// A parameter is missing, repeated, too long or malformed.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    /// Nobody knows the client, or it has not proved who it is.
+    /// The client is unknown or failed to authenticate.
     #[error("the client is unknown, or its credentials are wrong")]
     InvalidClient,
-    /// Too many wrong secrets or new devices came from this address. The number is that of the seconds to wait.
+    /// This IP address sent too many wrong secrets or device authorization requests, and must wait
+    /// this many seconds.
     #[error(
         "too many wrong secrets or device authorization requests from this IP address; try again \
          in {0} s"
     )]
     Throttled(u64),
-    /// The code or token is unknown, used up, expired, or belongs to another client or address.
+    /// The code or token is unknown, already used, expired, or for another client or redirect URI.
     #[error("the code or token is not valid, or not for this client and redirect_uri")]
     InvalidGrant,
-    /// The verifier of PKCE does not fit.
+    /// The PKCE verifier does not match the challenge.
     #[error("the code_verifier does not match the code_challenge")]
     InvalidVerifier,
-    /// The definition does not allow this kind of grant.
+    /// The service definition does not allow this grant type.
     #[error("this client may not use this grant_type")]
     UnauthorizedClient,
-    /// Nobody may use this kind of grant.
+    /// The server does not support this grant type.
     #[error("this grant_type is not supported")]
     UnsupportedGrantType,
-    /// More than the person has agreed to, or the definition allows.
+    /// A scope exceeds the user's consent or the service definition.
     #[error("one of the scopes was not granted")]
     InvalidScope,
     /// A `resource` was not granted (RFC 8707).
     #[error("one of the resources was not granted")]
     InvalidTarget,
-    /// The person has not typed the code yet.
+    /// The user has not entered the user code yet.
     #[error("the user has not approved the request yet")]
     AuthorizationPending,
-    /// A device asks too often.
+    /// The device polls too often.
     #[error("the device is polling too often")]
     SlowDown,
-    /// The person says no.
+    /// The user denied the request.
     #[error("access was denied")]
     AccessDenied,
-    /// The device's code has expired.
+    /// The device code has expired.
     #[error("the device code has expired")]
     ExpiredToken,
-    /// No majority of the cluster can decide. The client may try again with the same code.
+    /// The cluster has no quorum. The client may retry with the same code.
     #[error("the server is temporarily unavailable")]
     TemporarilyUnavailable,
 }
@@ -91,7 +92,7 @@ impl From<client_authentication::ClientAuthError> for OAuthTokenError {
 }
 
 impl OAuthTokenError {
-    /// The value of `error` in an answer.
+    /// Returns the `error` code of the response.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -110,7 +111,7 @@ impl OAuthTokenError {
         }
     }
 
-    /// The HTTP status of the answer. One with 401 also has `WWW-Authenticate: Basic`.
+    /// Returns the HTTP status. A 401 response also needs `WWW-Authenticate: Basic`.
     #[must_use]
     pub fn status(&self) -> u16 {
         match self {
@@ -121,50 +122,50 @@ impl OAuthTokenError {
         }
     }
 
-    /// The body of the answer.
+    /// Returns the response body.
     #[must_use]
     pub fn to_json(&self) -> Value {
         json!({ "error": self.code(), "error_description": self.to_string() })
     }
 }
 
-/// What a client gives for a token.
+/// A token request, by grant type.
 #[derive(Clone, Debug)]
 pub enum GrantRequest {
     /// `authorization_code`.
     AuthorizationCode {
-        /// What the browser has brought.
+        /// The code from the authorization response.
         code: Secret,
-        /// The address to which it was brought.
+        /// The URI to which the code was delivered.
         redirect_uri: Option<String>,
         /// See [`check_verifier`].
         verifier: Option<Secret>,
     },
     /// `refresh_token`.
     RefreshToken {
-        /// From an earlier answer.
+        /// The refresh token from an earlier response.
         token: Secret,
-        /// Empty for all that were granted. They may shrink, not grow.
+        /// A subset of the granted scopes, or empty for all of them.
         scopes: Vec<String>,
     },
-    /// `client_credentials`: access for the client itself, without a person.
+    /// `client_credentials`: a token for the client itself, without a user.
     ClientCredentials {
-        /// Empty for all that the definition allows.
+        /// Empty for all scopes that the service definition allows.
         scopes: Vec<String>,
     },
     /// `urn:ietf:params:oauth:grant-type:device_code`.
     DeviceCode {
-        /// What the device got when it began.
+        /// The device code from the device authorization response.
         code: Secret,
     },
 }
 
 impl GrantRequest {
-    /// Reads a request from the fields of its body.
+    /// Parses the form fields of a token request.
     ///
     /// # Errors
     ///
-    /// Parameters, or a kind of grant that is not supported.
+    /// Fails if a parameter is invalid or the grant type is unsupported.
     pub fn parse<'a>(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, OAuthTokenError> {
@@ -197,9 +198,10 @@ impl GrantRequest {
     }
 }
 
-/// Checks PKCE: the verifier must fit the challenge of the authorization request (RFC 7636).
+/// Checks the PKCE verifier against the challenge of the authorization request (RFC 7636).
 ///
-/// A verifier without a challenge is refused too. Somebody may have taken the challenge out of the request.
+/// A verifier without a challenge is also rejected, because an attacker may have removed the
+/// challenge from the request.
 ///
 /// # Errors
 ///
@@ -226,29 +228,29 @@ pub fn check_verifier(
     }
 }
 
-/// What a client sends first for a verifier, with the method S256.
+/// Computes the PKCE challenge for a verifier.
 #[must_use]
 pub fn s256_challenge(verifier: &str) -> String {
     BASE64.encode(digest(&SHA256, verifier.as_bytes()))
 }
 
-/// What a client gets. The answer needs the header `Cache-Control: no-store`.
+/// A successful token response. It must be sent with `Cache-Control: no-store`.
 #[derive(Clone)]
 pub struct AccessTokenResponse<'a> {
-    /// Opens userinfo and other services.
+    /// Grants access to userinfo and other APIs.
     pub access_token: &'a str,
-    /// Seconds until it expires.
+    /// The lifetime of the access token, in seconds.
     pub expires_in: u64,
-    /// Brings new tokens later.
+    /// Can be exchanged for new tokens.
     pub refresh_token: Option<&'a str>,
-    /// Says who signed in.
+    /// Identifies the user who logged in.
     pub id_token: Option<&'a str>,
-    /// What was granted.
+    /// The granted scopes.
     pub scopes: &'a [String],
 }
 
 impl AccessTokenResponse<'_> {
-    /// The body of the answer.
+    /// Returns the response body.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut body = json!({
@@ -279,7 +281,8 @@ impl fmt::Debug for AccessTokenResponse<'_> {
     }
 }
 
-/// The claim `at_hash`, which ties an `id_token` to the access token beside it. Both algorithms use SHA-256.
+/// Computes the `at_hash` claim, which binds an ID token to its access token. RS256 and ES256 both
+/// use SHA-256.
 #[must_use]
 pub fn at_hash(access_token: &str) -> String {
     let hash = digest(&SHA256, access_token.as_bytes());

@@ -1,7 +1,8 @@
-//! Authorization requests, which browsers bring from applications, and the answers that they take back.
+//! Authorization requests and responses.
 //!
-//! An answer may only go to an address that the application has registered. So [`read`] tells apart what is wrong: without
-//! a good client and address people get a page of ours, and everything else the application gets to know.
+//! A response may only be sent to a redirect URI that the client has registered. [`parse_request`]
+//! therefore distinguishes two kinds of error. If the client id or the redirect URI is invalid, the
+//! user gets an error page. All other errors are returned to the client.
 
 use std::fmt;
 
@@ -13,7 +14,7 @@ use crate::parameters::{ParameterLimits, Parameters, parse_resources};
 use crate::redirect_uri::MAX_URI_BYTES;
 use crate::{ParameterError, Secret};
 
-/// The parameters that count. All others are ignored, among them `display` and `claims_locales`.
+/// The recognized parameters. All others are ignored, including `display` and `claims_locales`.
 const PARAMETER_LIMITS: &ParameterLimits = &[
     ("client_id", MAX_CLIENT_ID_BYTES),
     ("redirect_uri", MAX_URI_BYTES),
@@ -35,67 +36,66 @@ const PARAMETER_LIMITS: &ParameterLimits = &[
     ("request_uri", MAX_URI_BYTES),
 ];
 
-/// Longest client id, in bytes.
 pub(crate) const MAX_CLIENT_ID_BYTES: usize = 512;
 
-/// Longest `state`, in bytes. Some applications put a whole address into it.
+/// Some clients put a whole URL into `state`.
 const MAX_STATE_BYTES: usize = 4096;
 
-/// Why an application gets no code. The text is for its developers.
+/// An error response to an authorization request. The message is for the client's developers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthorizationError {
     /// A parameter is missing, repeated, too long or malformed.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
-    /// Implicit and hybrid sign-ins put tokens into addresses.
+    /// The implicit and hybrid flows are not supported, because they put tokens into URLs.
     #[error("the only supported response_type is code")]
     UnsupportedResponseType,
-    /// A challenge in clear text protects nothing.
+    /// The PKCE method `plain` gives no protection.
     #[error("the only supported code_challenge_method is S256")]
     UnsupportedChallengeMethod,
-    /// The definition demands a challenge, and there is none.
+    /// The service definition requires PKCE, but the request has no challenge.
     #[error("this client must send a code_challenge")]
     MissingChallenge,
-    /// Signed requests.
+    /// The request contains a request object.
     #[error("the parameter request is not supported")]
     RequestNotSupported,
-    /// To fetch it would be a call to any address.
+    /// Fetching `request_uri` would let a client make the server call any URL.
     #[error("the parameter request_uri is not supported")]
     RequestUriNotSupported,
-    /// The definition does not allow this way to sign in.
+    /// The service definition does not allow this grant type.
     #[error("this client may not ask for a code")]
     UnauthorizedClient,
-    /// The definition does not allow a scope.
+    /// The service definition does not allow one of the scopes.
     #[error("this client may not ask for one of the scopes")]
     InvalidScope,
     /// A `resource` is not among the audiences of the definition (RFC 8707).
     #[error("this client may not ask for one of the resources")]
     InvalidTarget,
-    /// The person or the definition says no.
+    /// The user or the service definition denied access.
     #[error("access was denied")]
     AccessDenied,
-    /// No page may be shown, and nobody has signed in, or somebody else.
+    /// `prompt=none`, but no user, or a different user, is logged in.
     #[error("login is required, but prompt is none")]
     LoginRequired,
-    /// No page may be shown, and the person has not agreed yet.
+    /// `prompt=none`, but the user has not consented yet.
     #[error("consent is required, but prompt is none")]
     ConsentRequired,
-    /// No page may be shown, and another one is needed.
+    /// `prompt=none`, but some other page would have to be shown.
     #[error("user interaction is required, but prompt is none")]
     InteractionRequired,
-    /// The essential `acr` is out of reach.
+    /// The user cannot satisfy the essential `acr`.
     #[error("the user cannot meet the requested authentication level")]
     UnmetAuthenticationRequirements,
-    /// No majority of the cluster can decide.
+    /// The cluster has no quorum.
     #[error("the server is temporarily unavailable")]
     TemporarilyUnavailable,
-    /// A mistake of ours.
+    /// An internal error.
     #[error("internal server error")]
     Server,
 }
 
 impl AuthorizationError {
-    /// The value of `error` in an answer.
+    /// Returns the `error` code of the response.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -119,93 +119,94 @@ impl AuthorizationError {
     }
 }
 
-/// Which application asks, and how it wants its answer.
+/// The client that sent a request, and where and how to deliver the response.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientCallback {
-    /// Names the definition.
+    /// Identifies the service definition.
     pub client_id: String,
-    /// Where the answer goes, once this address is known to be the application's.
+    /// Must be checked against the client's registration before it is used.
     pub redirect_uri: String,
-    /// Goes back unchanged.
+    /// Returned to the client unchanged.
     pub state: Option<String>,
-    /// How the browser carries the answer.
+    /// The `response_mode` parameter.
     pub mode: ResponseMode,
 }
 
-/// How the browser carries an answer.
+/// How the browser delivers an authorization response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResponseMode {
     /// In the query of a redirect.
     #[default]
     Query,
-    /// In the fields of a form that sends itself.
+    /// In the fields of an auto-submitting form.
     FormPost,
     /// In the fragment of a redirect, which only a script in the browser reads.
     Fragment,
 }
 
-/// What an application asks for.
+/// The parameters of an authorization request, other than those for delivering the response.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct AuthorizationRequest {
-    /// In the order of the request. With `openid` the application gets an `id_token`.
+    /// In request order. With `openid`, the client gets an ID token.
     pub scopes: Vec<String>,
-    /// Goes into the `id_token`, unchanged.
+    /// Copied into the ID token.
     pub nonce: Option<String>,
     /// Which pages may or must be shown.
     pub prompt: Prompt,
-    /// Most seconds since the last password.
+    /// The maximum time since the user last authenticated, in seconds.
     pub max_age: Option<u32>,
-    /// The name that the person probably types.
+    /// The user name that the client expects.
     pub login_hint: Option<String>,
-    /// Languages of the pages, the best one first.
+    /// Languages for the pages, in order of preference.
     pub ui_locales: Vec<String>,
-    /// An earlier `id_token` of the person who should sign in. Not verified yet; an expired one is good enough.
+    /// An earlier ID token of the expected user. It is not verified yet, and may have expired.
     pub id_token_hint: Option<Secret>,
-    /// Wishes, the best one first.
+    /// Voluntary authentication levels, in order of preference.
     pub acr_values: Vec<String>,
-    /// Single claims.
+    /// Individually requested claims.
     pub claims: RequestedClaims,
-    /// SHA-256 of a text that the application shows when it redeems the code.
+    /// The SHA-256 hash of the PKCE verifier that the client presents with the code.
     pub code_challenge: Option<String>,
-    /// The APIs for which it wants access tokens.
+    /// The APIs for which the client requests access tokens.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<String>,
 }
 
-/// Which pages may or must be shown.
+/// The values of the `prompt` parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prompt {
-    /// No page at all.
+    /// No page may be shown.
     pub none: bool,
-    /// The password again.
+    /// The user must authenticate again.
     pub login: bool,
-    /// The question whether the application may know.
+    /// The user must be asked for consent.
     pub consent: bool,
-    /// Which of several accounts.
+    /// The user should select an account.
     pub select_account: bool,
 }
 
-/// What the parameter `claims` asks for.
+/// The content of the `claims` parameter.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestedClaims {
     /// Names of claims for the `id_token`.
     pub id_token: Vec<String>,
     /// Names of claims for userinfo.
     pub userinfo: Vec<String>,
-    /// One of these must be reached, if there are any.
+    /// Unless this is empty, the login must satisfy one of these levels.
     pub essential_acr: Vec<String>,
-    /// Only this person may sign in.
+    /// The only subject that may log in.
     pub subject: Option<String>,
 }
 
-/// Reads a request from its parameters, wherever they were.
+/// Parses an authorization request from query or form parameters.
 ///
-/// Check the sender's address before you answer, also before you answer with the inner error.
+/// The caller must validate the redirect URI before it sends any response, including the inner
+/// error.
 ///
 /// # Errors
 ///
-/// The outer error concerns client or address, so nobody but the person may get an answer. The inner one is for the
-/// application.
+/// The outer error concerns the client id or the redirect URI, and may only be shown to the user.
+/// The inner error is for the client.
 pub fn parse_request<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<
@@ -283,14 +284,14 @@ impl AuthorizationRequest {
         })
     }
 
-    /// Whether the application asks who signs in, and not only for access.
+    /// Returns whether this is an OpenID Connect request rather than plain OAuth 2.
     #[must_use]
     pub fn is_openid(&self) -> bool {
         self.scopes.iter().any(|scope| scope == "openid")
     }
 }
 
-/// PKCE (RFC 7636). Without a method the challenge would be the verifier itself.
+/// Parses the PKCE challenge (RFC 7636). The method is required, because it defaults to `plain`.
 fn parse_code_challenge(params: &Parameters<'_>) -> Result<Option<String>, AuthorizationError> {
     let Some(challenge) = params.get("code_challenge") else {
         return Ok(None);
@@ -306,7 +307,7 @@ fn parse_code_challenge(params: &Parameters<'_>) -> Result<Option<String>, Autho
 }
 
 impl Prompt {
-    /// Unknown words are ignored, but none of the others may stand beside `none`.
+    /// Ignores unknown values. `none` cannot be combined with any other value.
     fn parse(values: &[String]) -> Result<Self, ParameterError> {
         let has = |value: &str| values.iter().any(|other| other == value);
         if has("none") && values.len() > 1 {
@@ -343,7 +344,7 @@ impl RequestedClaims {
     }
 }
 
-/// The values that a claim may have: `value` or `values`.
+/// Returns the `value` and `values` members of a claim request.
 fn requested_values(claim: &Value) -> Vec<String> {
     let list = claim["values"].as_array().into_iter().flatten();
     let values = claim["value"]
@@ -353,18 +354,18 @@ fn requested_values(claim: &Value) -> Vec<String> {
     values.map(str::to_owned).collect()
 }
 
-/// What the browser is told to do.
+/// An authorization response, which the browser delivers to the client.
 #[derive(Clone, PartialEq, Eq)]
 pub enum AuthorizationResponse {
-    /// Go to this address, with GET: status 303, because 307 would send a password on.
+    /// A redirect to this URL. Use status 303, because 307 would forward a posted password.
     Redirect(String),
-    /// Send these fields to this address.
+    /// A form that posts these fields to this URL.
     Form(String, Vec<(&'static str, String)>),
 }
 
 impl ClientCallback {
-    /// The answer with a code or an error. `issuer` is left out only for applications that cannot bear it: it shows them
-    /// which provider has answered.
+    /// Builds a response with a code or an error. `issuer` identifies the responding provider, and
+    /// should be omitted only for clients that reject the `iss` parameter.
     #[must_use]
     pub fn build_response(
         &self,
@@ -398,7 +399,7 @@ impl ClientCallback {
     }
 }
 
-/// Adds parameters to an address, which may have a query of its own.
+/// Appends parameters to a URI, which may already have a query.
 #[must_use]
 pub fn add_query(uri: &str, fields: &[(&'static str, String)]) -> String {
     let mut url = uri.to_owned();
@@ -439,7 +440,7 @@ impl fmt::Debug for AuthorizationRequest {
     }
 }
 
-/// Without its values, one of which is the code.
+/// Omits the values, which include the authorization code.
 impl fmt::Debug for AuthorizationResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

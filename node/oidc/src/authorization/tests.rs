@@ -1,4 +1,4 @@
-//! What real applications send is read, and everything else gets the answer that the standard gives.
+//! Tests for parsing authorization requests and building responses.
 
 use proptest::prelude::*;
 

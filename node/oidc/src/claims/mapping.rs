@@ -1,4 +1,4 @@
-//! Claims about a person, from the attributes of a directory.
+//! Maps a user's directory attributes to claims.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Claims;
 
-/// The scopes of the standard, and the usual `groups`, with their claims.
+/// The standard scopes and the common `groups` scope, with their claims.
 pub const STANDARD_SCOPES: [(&str, &[&str]); 5] = [
     (
         "profile",
@@ -34,7 +34,6 @@ pub const STANDARD_SCOPES: [(&str, &[&str]); 5] = [
     ("phone", &["phone_number", "phone_number_verified"]),
 ];
 
-/// The members of `address`.
 const ADDRESS_MEMBERS: [&str; 6] = [
     "formatted",
     "street_address",
@@ -44,7 +43,8 @@ const ADDRESS_MEMBERS: [&str; 6] = [
     "country",
 ];
 
-/// The attributes that directories usually have for a claim. Those that are written in another way are left out.
+/// The directory attributes that commonly hold each claim. Attributes whose values have a different
+/// format are omitted.
 const DEFAULT_ATTRIBUTES: [(&str, &[&str]); 11] = [
     ("name", &["displayName", "cn"]),
     ("family_name", &["sn", "surname"]),
@@ -59,7 +59,8 @@ const DEFAULT_ATTRIBUTES: [(&str, &[&str]); 11] = [
     ("groups", &["memberOf", "isMemberOf"]),
 ];
 
-/// Claims that are a list, also when it has one value. Written without underscores and in lower case.
+/// Claims that are an array even with a single value. The names are in lower case, without
+/// underscores.
 const ARRAY_CLAIMS: [&str; 8] = [
     "groups",
     "roles",
@@ -71,19 +72,19 @@ const ARRAY_CLAIMS: [&str; 8] = [
     "edupersonscopedaffiliation",
 ];
 
-/// How the claims of this installation are named, beyond the standard.
+/// The configured claim mappings and custom scopes.
 #[derive(Clone, Debug, Default)]
 pub struct ClaimMapping {
-    /// The attribute of a claim. The claim keeps its name.
+    /// Maps a claim name to the attribute that supplies its value.
     pub attributes: BTreeMap<String, String>,
-    /// The claims of further scopes.
+    /// Maps a custom scope to its claims.
     pub scopes: BTreeMap<String, Vec<String>>,
-    /// Whether the mail addresses of accounts are verified.
+    /// Whether users' email addresses are considered verified.
     pub is_email_verified: bool,
 }
 
 impl ClaimMapping {
-    /// The claims that a scope stands for.
+    /// Returns the names of the claims in a scope.
     #[must_use]
     pub fn scope_claims(&self, scope: &str) -> Vec<&str> {
         if let Some(custom) = self.scopes.get(scope) {
@@ -95,8 +96,8 @@ impl ClaimMapping {
             .unwrap_or_default()
     }
 
-    /// Those of the claims for which the person has an attribute. A definition that releases attributes without scopes
-    /// gives their names.
+    /// Builds those of `claims` for which the user has an attribute. For a service that releases
+    /// attributes without scopes, pass the attribute names.
     pub fn build_claims<'a>(
         &self,
         claims: impl IntoIterator<Item = &'a str>,
@@ -108,7 +109,7 @@ impl ClaimMapping {
         entries.collect()
     }
 
-    /// Whether one of these attributes stands for a claim.
+    /// Returns whether one of `attributes` supplies the claim.
     #[must_use]
     pub fn has_attribute_for(&self, claim: &str, attributes: &[String]) -> bool {
         let with_value = |name: &String| (name.clone(), vec![String::new()]);
@@ -133,7 +134,8 @@ impl ClaimMapping {
         to_json_value(claim, self.attribute_values(claim, attributes)?)
     }
 
-    /// The values of the attribute that is set for a claim, has its name, or usually stands for it.
+    /// Returns the values of the attribute that is mapped to the claim. Without a mapping, tries
+    /// the claim's own name and then the default attributes.
     fn attribute_values<'a>(
         &self,
         claim: &str,
@@ -156,7 +158,8 @@ impl ClaimMapping {
     }
 }
 
-/// The value in the type that clients expect. Strict ones refuse a text as `email_verified`.
+/// Converts values to the JSON type that clients expect. Strict clients reject a string in
+/// `email_verified`.
 fn to_json_value(claim: &str, values: &[String]) -> Option<Value> {
     let first = values.first()?;
     let normalized = claim.replace('_', "").to_ascii_lowercase();

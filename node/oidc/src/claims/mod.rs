@@ -1,4 +1,4 @@
-//! What tokens and userinfo say: about a sign-in, and about a person.
+//! The claims of ID tokens, access tokens, logout tokens and userinfo responses.
 
 mod mapping;
 
@@ -12,10 +12,10 @@ pub use mapping::{ClaimMapping, STANDARD_SCOPES};
 
 use crate::token::at_hash;
 
-/// Claims by their names.
+/// Claim values by name.
 pub type Claims = Map<String, Value>;
 
-/// Claims that only the provider may make. An attribute of this name says nothing about a sign-in.
+/// Claims that only the provider may set. User attributes with these names are dropped.
 const RESERVED_CLAIMS: [&str; 17] = [
     "iss",
     "sub",
@@ -44,48 +44,48 @@ fn without_reserved(user_claims: &Claims) -> Claims {
         .collect()
 }
 
-/// An `id_token`: who signed in, when and how.
+/// The content of an ID token: who logged in, when and how.
 #[derive(Clone)]
 pub struct IdToken<'a> {
-    /// The provider.
+    /// The provider's issuer identifier.
     pub issuer: &'a str,
-    /// The person, by a name that never changes.
+    /// A stable identifier of the user.
     pub subject: &'a str,
-    /// The application.
+    /// The client that receives the token.
     pub client_id: &'a str,
-    /// Others that may accept the token.
+    /// Additional audiences.
     pub audiences: &'a [String],
-    /// Now.
+    /// The time of issue.
     pub issued_at: Timestamp,
-    /// When the token ends. The session may go on.
+    /// When the token expires. The session may last longer.
     pub expires_at: Timestamp,
-    /// When the person last proved who it is.
+    /// When the user last authenticated.
     pub auth_time: Option<Timestamp>,
-    /// From the request. `None` in tokens that follow a refresh token.
+    /// The nonce of the authorization request. `None` after a refresh.
     pub nonce: Option<&'a str>,
-    /// How strongly the person has signed in.
+    /// The authentication level of the login.
     pub acr: Option<&'a str>,
-    /// With what, such as `pwd` and `otp` (RFC 8176).
+    /// The authentication methods, such as `pwd` and `otp` (RFC 8176).
     pub amr: &'a [&'a str],
-    /// Names the session, also in the logout token. It must not be a credential.
+    /// Identifies the session, here and in the logout token. It must not be a credential.
     pub sid: &'a str,
-    /// The access token beside this one.
+    /// The access token that is issued with this token, for `at_hash`.
     pub access_token: Option<&'a str>,
-    /// A random text.
+    /// A random token id.
     pub jti: &'a str,
-    /// What the application learns about the person.
+    /// The claims about the user that are released to the client.
     pub user_claims: &'a Claims,
 }
 
 impl IdToken<'_> {
-    /// The claims, ready to sign.
+    /// Returns the claims to sign.
     #[must_use]
     pub fn claims(&self) -> Claims {
         let mut claims = without_reserved(self.user_claims);
         let mut add = |name: &str, value: Value| claims.insert(name.to_owned(), value);
         add("iss", self.issuer.into());
         add("sub", self.subject.into());
-        // One text, because some clients cannot read a list.
+        // A single audience is a string, because some clients cannot parse an array.
         if self.audiences.is_empty() {
             add("aud", self.client_id.into());
         } else {
@@ -120,29 +120,29 @@ impl IdToken<'_> {
     }
 }
 
-/// What an access token says to an API: as a JWT (RFC 9068), or in the response of introspection (RFC 7662).
+/// The claims of an access token, for a JWT (RFC 9068) or an introspection response (RFC 7662).
 #[derive(Clone)]
 pub struct AccessTokenClaims<'a> {
-    /// The provider.
+    /// The provider's issuer identifier.
     pub issuer: &'a str,
     /// The user, or the client itself.
     pub subject: &'a str,
-    /// The client.
+    /// The client to which the token was issued.
     pub client_id: &'a str,
-    /// The APIs that may accept it. Without any, that is the client.
+    /// The APIs that may accept the token. If empty, the audience is the client.
     pub audiences: &'a [String],
-    /// What was granted.
+    /// The granted scopes.
     pub scopes: &'a [String],
-    /// When it was issued, if that is known.
+    /// The time of issue, if known.
     pub issued_at: Option<Timestamp>,
-    /// When it ends.
+    /// When the token expires.
     pub expires_at: Timestamp,
-    /// Names it. It must not be a credential.
+    /// The token id. It must not be a credential.
     pub jti: &'a str,
 }
 
 impl AccessTokenClaims<'_> {
-    /// The claims.
+    /// Returns the claims as a JSON object.
     #[must_use]
     pub fn claims(&self) -> Claims {
         let audience: Value = match self.audiences {
@@ -168,27 +168,28 @@ impl AccessTokenClaims<'_> {
     }
 }
 
-/// A logout token: a session has ended, or all sessions of a person.
+/// The content of a logout token, which reports the end of one or all sessions of a user.
 #[derive(Clone)]
 pub struct LogoutToken<'a> {
-    /// The provider.
+    /// The provider's issuer identifier.
     pub issuer: &'a str,
-    /// The application.
+    /// The client that receives the token.
     pub client_id: &'a str,
-    /// Now.
+    /// The time of issue.
     pub issued_at: Timestamp,
-    /// Two minutes later is usual.
+    /// Usually two minutes after the time of issue.
     pub expires_at: Timestamp,
-    /// A random text.
+    /// A random token id.
     pub jti: &'a str,
-    /// The `sid` of the session; `None` for all sessions of the person.
+    /// The session that ended, or `None` for all sessions of the user.
     pub sid: Option<&'a str>,
-    /// The person, as in the `id_token`. Without a session it must be there.
+    /// The `sub` of the ID token. Required if there is no `sid`.
     pub subject: Option<&'a str>,
 }
 
 impl LogoutToken<'_> {
-    /// The claims, ready to sign. There is never a `nonce`, so that nobody can use the token as an `id_token`.
+    /// Returns the claims to sign. There is never a `nonce`, so that the token cannot be used as an
+    /// ID token.
     #[must_use]
     pub fn claims(&self) -> Claims {
         let mut claims = Claims::new();
@@ -209,35 +210,36 @@ impl LogoutToken<'_> {
     }
 }
 
-/// Where userinfo has the claims about a person.
+/// Where a userinfo response puts the claims about the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UserinfoFormat {
-    /// At the top, as the standard says.
+    /// At the top level, as the standard specifies.
     Flat,
-    /// In `attributes`, as Apereo CAS has them by default.
+    /// Under `attributes`, which is the default of Apereo CAS.
     Nested,
-    /// In both places, for applications that come from Apereo CAS, and for all others.
+    /// In both places, which suits standard clients and those written for Apereo CAS.
     #[default]
     Both,
 }
 
-/// The answer of userinfo.
+/// The content of a userinfo response.
 #[derive(Clone)]
 pub struct Userinfo<'a> {
     /// The `sub` of the `id_token`.
     pub subject: &'a str,
-    /// The application.
+    /// The requesting client.
     pub client_id: &'a str,
-    /// Its address.
+    /// The value of `service`, which names the client's service.
     pub service: &'a str,
-    /// When the person last proved who it is.
+    /// When the user last authenticated.
     pub auth_time: Option<Timestamp>,
-    /// What the application learns about the person.
+    /// The claims about the user that are released to the client.
     pub user_claims: &'a Claims,
 }
 
 impl Userinfo<'_> {
-    /// The answer in one of the shapes. Beside `sub`, all of them have what Apereo CAS says about the sign-in.
+    /// Returns the response body. Besides `sub`, every format includes the login details that
+    /// Apereo CAS sends.
     #[must_use]
     pub fn claims(&self, format: UserinfoFormat) -> Claims {
         let user_claims = without_reserved(self.user_claims);

@@ -1,4 +1,4 @@
-//! Each claim has the type that clients expect, in all places.
+//! Tests for the names and JSON types of claims.
 
 use super::*;
 use crate::jws::{JwtKind, sign, verify};
