@@ -1,7 +1,7 @@
-//! `DIR/cluster.json`: the running cluster, for scripts and for `castor-loadtest`.
+//! `DIR/cluster.json`, which describes the running cluster for scripts and for `castor-loadtest`.
 //!
-//! Promises: mode 0600, written whole or not at all, only while the cluster it describes runs.
-//! Does not: hold keys.
+//! The file has mode 0600, is written atomically, and exists only while the cluster runs. It
+//! contains no cluster keys.
 
 use std::path::{Path, PathBuf};
 
@@ -11,34 +11,33 @@ use super::directory::DirectoryAccess;
 use super::factor::MfaCredentials;
 use super::state::write_private;
 
-/// Name of the file.
 pub(super) const FILE: &str = "cluster.json";
 
 /// The running cluster.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct ClusterFile {
-    /// Front door, with the context path.
+    /// The public URL, including the context path.
     pub(super) front: String,
     pub(super) username: String,
     pub(super) password: String,
     /// A password that is refused.
     pub(super) wrong_password: String,
-    /// The console for operators.
+    /// The URL of the console.
     pub(super) console: String,
-    /// Who may change everything there.
+    /// A console administrator.
     pub(super) admin_username: String,
     pub(super) admin_password: String,
-    /// The first application; absent beyond loopback.
+    /// The URL of the first CAS application. The applications exist only in a local demo.
     pub(super) app: Option<String>,
-    /// The application that speaks SAML; absent beyond loopback.
+    /// The URL of the SAML application.
     pub(super) saml_app: Option<String>,
-    /// The application that speaks OpenID Connect; absent beyond loopback.
+    /// The URL of the OIDC application.
     pub(super) oidc_app: Option<String>,
-    /// What SAML applications have to know of Castor.
+    /// The URL of the IdP metadata.
     pub(super) saml_metadata: String,
-    /// Who has a second factor; absent beyond loopback.
+    /// The user who has a second factor. Only in a local demo.
     pub(super) factors: Option<MfaCredentials>,
-    /// Authority of the HTTPS URLs.
+    /// The CA certificate for the HTTPS URLs.
     pub(super) ca_file: PathBuf,
     /// The directory, with `--ldap`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,23 +49,20 @@ pub(super) struct ClusterFile {
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct ClusterNode {
     pub(super) name: String,
-    /// The node's own address, with the context path.
+    /// The node's direct URL, including the context path.
     pub(super) url: String,
     /// The same on the port of `http.primary_listen`, which nginx tries first.
     pub(super) primary_url: String,
     pub(super) ops_url: String,
     pub(super) admin_socket: PathBuf,
-    /// None while the node does not run: 0 would name a script's own process group.
+    /// `None` while the node is not running. With 0, a script would signal its own process group.
     pub(super) pid: Option<u32>,
-    /// What `castor serve --config` starts it with.
+    /// The file for `castor serve --config`.
     pub(super) config: PathBuf,
 }
 
 impl ClusterFile {
-    /// Writes the file.
-    ///
-    /// # Errors
-    /// When it cannot be written.
+    /// Writes the file atomically.
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         write_private(
             &dir.join(FILE),
@@ -75,9 +71,9 @@ impl ClusterFile {
     }
 }
 
-/// Removes the file of a cluster that does not run any more.
+/// Removes the file once the cluster has stopped.
 pub(super) fn remove(dir: &Path) {
-    // Absent is as good as removed.
+    // The file may not exist.
     let _ = std::fs::remove_file(dir.join(FILE));
 }
 

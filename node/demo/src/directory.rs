@@ -1,7 +1,7 @@
-//! `--ldap`: a real OpenLDAP on loopback with a few people, groups and a password policy.
+//! `--ldap`: a real OpenLDAP server on loopback, with a few users, groups and a password policy.
 //!
-//! Promises: everything it writes is in `DIR/directory`, and anew at each start; the process is a child and ends with the
-//! demo. Does not: install slapd.
+//! Its files are in `DIR/directory` and are recreated at each start. It runs as a child process
+//! that ends with the demo. slapd must already be installed.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -20,16 +20,15 @@ use super::web_ca::WebCa;
 use castor_util::clock::{self, Clock, Rng};
 
 const SUFFIX: &str = "dc=example,dc=edu";
-/// Who can sign in with the demo's password.
 const ACTIVE_USER: &str = "ada";
 const EXPIRED_USER: &str = "eva";
 const LOCKED_USER: &str = "lou";
 const EXPIRING_USER: &str = "ivy";
-/// The policy lets a password live for 90 days, and warns in the last 14 of them.
+/// Passwords expire after 90 days, with a warning in the last 14.
 const EXPIRING_PASSWORD_AGE: jiff::SignedDuration = jiff::SignedDuration::from_hours(80 * 24);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What `cluster.json` says of the directory.
+/// The directory's entry in `cluster.json`.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct DirectoryAccess {
     url: String,
@@ -40,7 +39,7 @@ pub(super) struct DirectoryAccess {
     expiring_username: &'static str,
 }
 
-/// A directory that is written down and does not run yet.
+/// A directory whose files are ready for slapd.
 #[derive(Debug)]
 pub(super) struct DemoDirectory {
     program: PathBuf,
@@ -51,10 +50,10 @@ pub(super) struct DemoDirectory {
 }
 
 impl DemoDirectory {
-    /// Writes its configuration and its people, who all have this password.
+    /// Writes the configuration and imports the users, who all get `password`.
     ///
     /// # Errors
-    /// slapd is missing, or refuses them.
+    /// Fails if slapd is missing or rejects the files.
     pub(super) fn prepare(
         dir: &Path,
         web_ca: &WebCa,
@@ -131,7 +130,7 @@ impl DemoDirectory {
         format!("ldaps://localhost:{}", self.port)
     }
 
-    /// What the nodes' configuration says of it.
+    /// Returns the value of `authn.ldap` for the nodes.
     pub(super) fn settings(&self) -> toml::Value {
         let ca_file = self.ca_file.display();
         let password = self.folder.join("service-password");
@@ -154,12 +153,11 @@ impl DemoDirectory {
         toml::Value::Array(vec![table.into()])
     }
 
-    /// Somebody who can sign in.
+    /// Returns the name of a user who can log in.
     pub(super) fn active_user(&self) -> &'static str {
         ACTIVE_USER
     }
 
-    /// What scripts learn of it.
     pub(super) fn access(&self) -> DirectoryAccess {
         DirectoryAccess {
             url: self.url(),
@@ -171,10 +169,10 @@ impl DemoDirectory {
         }
     }
 
-    /// Starts it; returns when it answers.
+    /// Starts slapd and waits until it accepts connections.
     ///
     /// # Errors
-    /// It ends or does not answer.
+    /// Fails if it exits or does not start in time.
     pub(super) async fn start(&self) -> anyhow::Result<Slapd> {
         let log = std::fs::File::create(self.folder.join("slapd.log"))?;
         let mut child = Command::new(&self.program)

@@ -1,9 +1,8 @@
-//! The user who has a second factor from the start, so that scripts can try codes.
+//! Enrolls a TOTP authenticator for one demo user, so that scripts can test one-time codes.
 //!
-//! The demo goes the way of people: it opens the page that needs a second factor, and sets up an app there.
-//!
-//! Promises: the secret is on disk before Castor knows it, so no interrupted start loses it; a node that cannot answer for a
-//! moment does no harm. Does not: change a factor that is there.
+//! The demo does what a user would: it opens the service that requires MFA, and enrolls there. The
+//! secret is saved before the enrollment is confirmed, so an interrupted start cannot lose it.
+//! Temporary failures are retried, and an existing factor is left unchanged.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,34 +17,32 @@ use super::login::{ScriptedBrowser, body_text};
 use super::state::write_private;
 use castor_util::clock::Clock;
 
-/// The user.
 pub(super) const FACTOR_USER: &str = "casfactor";
-/// File with the secret.
 const SECRET_FILE: &str = "casfactor.secret";
-/// How often it is tried, and the pause before the next time.
 const MAX_ATTEMPTS: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What `cluster.json` says of the user.
+/// The user's entry in `cluster.json`.
 #[derive(Clone, Serialize)]
 pub(super) struct MfaCredentials {
     pub(super) username: &'static str,
     pub(super) password: String,
-    /// Base32, for any program that makes codes.
+    /// In Base32, as TOTP tools expect.
     pub(super) totp_secret: String,
 }
 
-/// Without secrets.
+/// Omits the secrets.
 impl std::fmt::Debug for MfaCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "MfaCredentials({})", self.username)
     }
 }
 
-/// Sets up an app for the user unless there is one. `service` is an address that needs it.
+/// Enrolls an authenticator unless the user has one. `login` is the password and the URL of a
+/// service that requires MFA.
 ///
 /// # Errors
-/// When a step does not go as a person's would, again and again.
+/// Fails if all attempts fail.
 pub(super) async fn enroll(
     client: &DemoClient,
     public_url: &str,
@@ -98,7 +95,7 @@ async fn try_enroll(
     Ok(credentials(&secret))
 }
 
-/// The secret on the page that sets up an app.
+/// Extracts the TOTP secret from the enrollment page.
 fn extract_secret(page: &str) -> Option<TotpSecret> {
     let (_, rest) = page.split_once("<code class=\"secret\">")?;
     TotpSecret::from_base32(rest.split('<').next()?).ok()
@@ -120,7 +117,7 @@ mod tests {
 
     const SECRET: &str = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP";
 
-    /// A front door that registers the app, and then cannot give a ticket.
+    /// Starts a mock server that accepts the enrollment and then fails to issue a ticket.
     fn start_mock() -> (server::RunningListener, String) {
         let registered = Arc::new(AtomicBool::new(false));
         let handler = async move |body: String| {

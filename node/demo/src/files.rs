@@ -1,7 +1,7 @@
-//! The files of the nodes: cluster keys and certificates, users, service definitions, configuration.
+//! Writes the users file, the service definitions and the configuration of the nodes.
 //!
-//! Promises: what exists is kept (keys, certificates, edited definitions); configuration files are
-//! written anew at every run, because arguments may have changed. Does not: start anything.
+//! Edited definitions are kept. Configuration files are rewritten on every run, because the
+//! arguments may have changed.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,25 +26,25 @@ use castor_config::{self as config, ConfigSources, source::SettingOrigin};
 use castor_services::file::list_definitions;
 use castor_util::clock::Rng;
 
-/// Longest path of a Unix socket that every system takes.
+/// The longest Unix socket path that every system accepts.
 const MAX_SOCKET_PATH: usize = 100;
-/// What Castor has to know of the SAML application, beside its definition.
+/// The metadata of the sample SP.
 const METADATA_FILE: &str = "laboratory.xml";
-/// Folder of a node's record of events.
 const AUDIT_FOLDER: &str = "audit";
-/// Name of every demo's cluster; its authority tells two demos apart.
+/// All demos use this cluster name. Their CAs keep them apart.
 pub(super) const CLUSTER: &str = "castor-demo";
-/// Name of the definition that covers applications on loopback. Its id is one that nobody else has, because
-/// it stands beside those of `--services`.
+/// The definition for all services on loopback. Its id is unusual, so that it does not collide with
+/// those of `--services`.
 const LOCAL_DEFINITION: &str = "Applications_on_this_machine-5817420396617742.json";
-/// The same of a folder that an earlier version made; its id, 1, is one that every institution has.
+/// Its name in folders of earlier versions. The id 1 collides with a definition of almost every
+/// institution.
 const LEGACY_LOCAL_DEFINITION: &str = "Applications_on_this_machine-1.json";
 /// The definition of the page that needs a second factor.
 const FACTOR_DEFINITION: &str = "Second_factor-5817420396617744.json";
-/// Its name in a folder that an earlier version made.
+/// Its name in folders of earlier versions.
 const LEGACY_FACTOR_DEFINITION: &str = "Second_proof-5817420396617744.json";
 
-/// Where everything of one node is.
+/// The paths and addresses of one node.
 #[derive(Debug, Clone)]
 pub(super) struct NodeFiles {
     pub(super) state: NodeState,
@@ -52,21 +52,21 @@ pub(super) struct NodeFiles {
     pub(super) config: PathBuf,
     pub(super) admin_socket: PathBuf,
     pub(super) log: PathBuf,
-    /// HTTPS of the node itself.
+    /// Whether the node itself serves HTTPS.
     pub(super) tls: bool,
-    /// Address of the node's own listener: loopback, but the front door's without nginx.
+    /// Loopback, or the public address if there is no nginx.
     pub(super) listen: IpAddr,
-    /// Host in the node's own URL: a name in its certificate.
+    /// The host in the node's direct URL, which its certificate must name.
     pub(super) host: String,
-    /// The path below which it answers.
+    /// The context path.
     pub(super) prefix: String,
 }
 
 impl NodeFiles {
-    /// The place of `state` in `dir`.
+    /// Creates the node's folder in `dir`.
     ///
     /// # Errors
-    /// When the node's folder cannot be made.
+    /// Fails if the folder cannot be created.
     pub(super) fn new(dir: &Path, state: &NodeState, args: &DemoArgs) -> anyhow::Result<Self> {
         let folder = create_private_dir(&dir.join(&state.name))?;
         create_private_dir(&folder.join(AUDIT_FOLDER))?;
@@ -91,7 +91,7 @@ impl NodeFiles {
         })
     }
 
-    /// The node's own address, with the context path.
+    /// Returns the node's direct URL, including the context path.
     pub(super) fn url(&self) -> String {
         self.url_on(self.state.http_port)
     }
@@ -101,7 +101,7 @@ impl NodeFiles {
         format!("{scheme}://{}:{port}{}", self.host, self.prefix)
     }
 
-    /// Address of the operations listener.
+    /// Returns the URL of the operations listener.
     pub(super) fn ops_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.state.ops_port)
     }
@@ -111,7 +111,8 @@ impl NodeFiles {
     }
 }
 
-/// `admin.sock` in the node's folder, or elsewhere when that path is too long for a socket.
+/// Returns `admin.sock` in the node's folder, or in a temporary folder if that path is too long for
+/// a socket.
 fn socket_path(folder: &Path) -> anyhow::Result<PathBuf> {
     let socket = folder.join("admin.sock");
     if socket.as_os_str().len() <= MAX_SOCKET_PATH {
@@ -123,10 +124,10 @@ fn socket_path(folder: &Path) -> anyhow::Result<PathBuf> {
     Ok(short.join("admin.sock"))
 }
 
-/// Writes the users file: the demo's users, and those of `--users`.
+/// Writes the users file with the demo's users and those of `--users`.
 ///
 /// # Errors
-/// When a file cannot be read, used or written.
+/// Fails if a file cannot be read, parsed or written.
 pub(super) fn write_users(
     dir: &Path,
     state: &DemoState,
@@ -175,19 +176,16 @@ pub(super) fn write_users(
     write_private(&dir.join("users.toml"), text.as_bytes())
 }
 
-/// Writes the metadata of the SAML application.
-///
-/// # Errors
-/// When it cannot be written.
+/// Writes the metadata of the sample SP.
 pub(super) fn write_metadata(dir: &Path, text: &str) -> anyhow::Result<()> {
     write_with_mode(&dir.join(METADATA_FILE), text.as_bytes(), 0o644)
 }
 
-/// Fills `DIR/services`: the demo's own definitions, and copies of those of `--services`. Beyond
-/// loopback nothing else may be there.
+/// Fills `DIR/services` with the built-in definitions and copies of those in `--services`. A demo
+/// that listens beyond loopback may have only the latter.
 ///
 /// # Errors
-/// When a folder cannot be read or written, or has definitions that must not count.
+/// Fails if a folder cannot be read or written, or contains definitions that are not allowed.
 pub(super) fn write_services(
     dir: &Path,
     args: &DemoArgs,
@@ -197,7 +195,7 @@ pub(super) fn write_services(
     let local = folder.join(LOCAL_DEFINITION);
     let legacy = folder.join(LEGACY_LOCAL_DEFINITION);
     if legacy.exists() && !local.exists() {
-        // Edited or not: what somebody changed in it is kept.
+        // Change only the id, so that edits survive.
         let text = std::fs::read_to_string(&legacy)?.replacen("\"id\": 1,", LOCAL_ID, 1);
         write_with_mode(&local, text.as_bytes(), 0o644)?;
         std::fs::remove_file(&legacy)?;
@@ -214,14 +212,14 @@ pub(super) fn write_services(
         let text = text.replace(METADATA_PLACEHOLDER, &metadata);
         let text = text.replace(OBSERVATORY_PLACEHOLDER, observatory);
         if !args.is_local() {
-            // An application on the visitor's own machine must not get tickets from a public door.
+            // A public demo must not issue tickets to services on a visitor's own machine.
             if target.exists() {
                 std::fs::remove_file(&target)
                     .with_context(|| format!("cannot remove {}", target.display()))?;
             }
             continue;
         }
-        // What somebody changed is kept, but not the place of a folder that was moved, or another port.
+        // Keep edits, unless the file refers to an old folder or port.
         let existing = std::fs::read_to_string(&target).ok();
         let is_current = |existing: String| {
             let mut locations = [metadata.as_str(), observatory].into_iter();
@@ -243,7 +241,7 @@ pub(super) fn write_services(
     Ok(())
 }
 
-/// The definitions in the folder of `--services` and below it, each with its place in `folder`.
+/// Returns the definition files below `--services`, each with its target path in `folder`.
 fn supplied_definitions(args: &DemoArgs, folder: &Path) -> anyhow::Result<Vec<(PathBuf, PathBuf)>> {
     let Some(from) = &args.services else {
         return Ok(Vec::new());
@@ -257,8 +255,7 @@ fn supplied_definitions(args: &DemoArgs, folder: &Path) -> anyhow::Result<Vec<(P
     Ok(supplied.into_iter().filter_map(with_target).collect())
 }
 
-/// What an earlier run or somebody left in `folder` must not count behind a public door, and is
-/// not the demo's to remove.
+/// Other definitions in `folder` must not apply to a public demo, but the demo may not delete them.
 fn reject_stray_definitions(folder: &Path, supplied: &[(PathBuf, PathBuf)]) -> anyhow::Result<()> {
     let mut stray = list_definitions(folder)?;
     stray.retain(|path| !supplied.iter().any(|(_, target)| target == path));
@@ -276,11 +273,11 @@ fn reject_stray_definitions(folder: &Path, supplied: &[(PathBuf, PathBuf)]) -> a
     )
 }
 
-/// Any application on this machine, by name or address, with a few attributes.
+/// Matches any service on this machine, by name or address, and releases a few attributes.
 const LOCAL_SERVICE: &str =
     include_str!("../services/Applications_on_this_machine-5817420396617742.json");
-/// The definitions of the demo, by the names of their files: any application on this machine, those that speak SAML and OpenID
-/// Connect, and the page that needs a second factor.
+/// The built-in definitions by file name: any local service, the SAML SP, the OIDC client, and the
+/// page that requires MFA.
 const BUILT_IN_DEFINITIONS: [(&str, &str); 4] = [
     (LOCAL_DEFINITION, LOCAL_SERVICE),
     (
@@ -296,17 +293,17 @@ const BUILT_IN_DEFINITIONS: [(&str, &str); 4] = [
         include_str!("../services/Second_factor-5817420396617744.json"),
     ),
 ];
-/// Stands for the file with the metadata.
+/// Replaced by the path of the metadata file.
 const METADATA_PLACEHOLDER: &str = "DEMO_FOLDER/laboratory.xml";
-/// Stands for the address of the application that speaks OpenID Connect.
+/// Replaced by the URL of the OIDC client.
 const OBSERVATORY_PLACEHOLDER: &str = "DEMO_OBSERVATORY";
-/// The line with the id of the first one.
+/// The id line of the local definition.
 const LOCAL_ID: &str = "\"id\": 5817420396617742,";
 
 /// Writes one node's configuration.
 ///
 /// # Errors
-/// When `--set` does not fit, or the file cannot be written.
+/// Fails if `--set` is invalid, or the file cannot be written.
 pub(super) fn write_config(
     dir: &Path,
     node: &NodeFiles,
@@ -324,7 +321,7 @@ pub(super) fn write_config(
             Value::String(primary.to_string()),
         );
     }
-    // SAML applications and security keys compare it.
+    // SAML and WebAuthn need the public URL.
     set_dotted(
         &mut table,
         "http.public_url",
@@ -341,7 +338,7 @@ pub(super) fn write_config(
         write_private(&node.config, text.as_bytes())
     };
     write(&table)?;
-    // The environment of the demo is not the nodes': they are started without it.
+    // Ignore the demo's environment, because the nodes do not inherit its settings.
     let sources = ConfigSources {
         file: Some(node.config.clone()),
         env: Vec::new(),
@@ -362,7 +359,7 @@ pub(super) fn write_config(
     if changed { write(&table) } else { Ok(()) }
 }
 
-/// The starting configuration of every node, and what is the demo's own.
+/// Builds the standard node configuration, with the demo's paths and overrides.
 fn base_table(
     dir: &Path,
     node: &NodeFiles,
@@ -388,7 +385,7 @@ fn base_table(
             .take(default_voter_count(nodes.len()))
             .map(|node| node.state.name.clone())
             .collect(),
-        // Not beside the files that are watched: every line written would wake the watcher.
+        // Use a separate folder, or each audit line would wake the file watcher.
         audit: path(&node.folder.join(AUDIT_FOLDER).join("audit.log")),
         ..NodeTemplateParams::default()
     };
@@ -410,13 +407,13 @@ fn base_table(
         let users = vec![Value::String(user.to_owned())];
         set_dotted(&mut table, key, Value::Array(users));
     }
-    // nginx asks another node when one refuses a sign-in, so nobody has to wait for it.
+    // nginx retries a refused login on another node, so no delay is needed.
     set_dotted(
         &mut table,
         "http.drain_delay",
         Value::String("0s".to_owned()),
     );
-    // The nodes of a demo share one machine; more threads than processors only take turns.
+    // The nodes share one machine, so divide its CPUs among them.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (processors / nodes.len().max(1)).max(1);
     let threads = Value::Integer(i64::try_from(threads).unwrap_or(1));
@@ -425,7 +422,6 @@ fn base_table(
     Ok(table)
 }
 
-/// Sets a dotted key.
 fn set_dotted(table: &mut Table, key: &str, value: Value) {
     match key.split_once('.') {
         None => {
@@ -580,7 +576,7 @@ mod tests {
                 .map(|folder| folder.registry().snapshot().len())
         };
         assert_eq!(count().unwrap(), 5);
-        // As an earlier version left it, with a change of somebody's.
+        // Simulate an edited folder of an earlier version.
         let local = services_dir.join(LOCAL_DEFINITION);
         let edited = LOCAL_SERVICE
             .replace("1000", "999")
@@ -659,7 +655,7 @@ mod tests {
             std::fs::remove_file(earlier).unwrap();
         }
         write_services(public.dir.path(), &public.args, 8484).unwrap();
-        // Copied by the run before, and no longer given.
+        // The previous run copied this file, but it is no longer supplied.
         std::fs::remove_file(supplied.path().join("App-7.json")).unwrap();
         assert!(write_services(public.dir.path(), &public.args, 8484).is_err());
     }

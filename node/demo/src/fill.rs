@@ -1,7 +1,7 @@
-//! `--fill N`: synthetic sessions, made by one node through the ordinary create path.
+//! `--fill N`: has one node create synthetic sessions through the normal code path.
 //!
-//! Promises: in steps, so that progress shows and each request is short. Does not: sign anybody in;
-//! nobody holds a cookie for these sessions.
+//! The sessions are created in batches, which keeps each request short and allows progress reports.
+//! No browser has a cookie for them.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use super::http_client::{DemoClient, RequestTarget};
 use super::output;
 use castor_util::formatting::pluralize;
 
-/// Sessions for each request: a second or two of work.
+/// About one or two seconds of work.
 const BATCH_SIZE: u64 = 2_000;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Steps between two lines of progress.
+/// The number of batches between progress lines.
 const PROGRESS_INTERVAL: u64 = 25;
 
-/// Makes `count` sessions on the first node.
+/// Creates `count` sessions on the first node.
 ///
 /// # Errors
-/// When the node refuses, with its reason.
+/// Fails with the node's message if it refuses.
 pub(super) async fn run(
     client: &DemoClient,
     nodes: &[NodeFiles],

@@ -1,8 +1,7 @@
-//! Small HTTP calls of the demo: readiness, the front door, validations, the administration socket.
+//! A minimal HTTP client for the demo's probes, validations and admin requests.
 //!
-//! Promises: HTTPS is verified against the demo's own authority; an answer is bounded in size and
-//! time. One connection for each call: the demo's parts are few and far between.
-//! Does not: follow redirects.
+//! HTTPS is verified against the demo's CA, and responses are limited in size and time. Requests
+//! are rare, so each uses a new connection. Redirects are not followed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -21,7 +20,6 @@ use tokio::net::{TcpStream, UnixStream};
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// Where a call goes.
 #[derive(Debug, Clone)]
 pub(super) enum RequestTarget {
     /// An absolute URL.
@@ -30,19 +28,19 @@ pub(super) enum RequestTarget {
     Socket(PathBuf, String),
 }
 
-/// Makes calls; clones share the authority.
+/// Clones share the TLS configuration.
 #[derive(Clone)]
 pub(super) struct DemoClient {
     tls: tokio_rustls::TlsConnector,
-    /// The front door's host and where it is: its name need not be known on this machine.
+    /// The public host name and its address, because the name need not resolve on this machine.
     host_override: Option<(String, IpAddr)>,
 }
 
 impl DemoClient {
-    /// Trusts the authority in `ca_file`.
+    /// Creates a client that trusts the CA in `ca_file`.
     ///
     /// # Errors
-    /// When the file cannot be used.
+    /// Fails if the file is unusable.
     pub(super) fn new(ca_file: &Path) -> anyhow::Result<Self> {
         let mut roots = rustls::RootCertStore::empty();
         let ca = CertificateDer::from_pem_file(ca_file)
@@ -61,7 +59,7 @@ impl DemoClient {
         })
     }
 
-    /// Finds `host` at `listen` without asking for its name.
+    /// Connects to `listen` for `host`, without a DNS lookup.
     #[must_use]
     pub(super) fn with_host_override(mut self, host: &str, listen: IpAddr) -> Self {
         let address = match listen {
@@ -73,10 +71,10 @@ impl DemoClient {
         self
     }
 
-    /// GET.
+    /// Sends a GET request.
     ///
     /// # Errors
-    /// When there is no whole answer in time.
+    /// Fails if no complete response arrives in time.
     pub(super) async fn get(
         &self,
         url: &str,
@@ -93,10 +91,10 @@ impl DemoClient {
         .await
     }
 
-    /// Any call.
+    /// Sends a request.
     ///
     /// # Errors
-    /// When there is no whole answer in time.
+    /// Fails if no complete response arrives in time.
     pub(super) async fn call(
         &self,
         method: Method,

@@ -1,13 +1,16 @@
-//! `castor demo`: a cluster on this machine, behind nginx, with four applications to sign in to.
+//! `castor demo`: a cluster on this machine, behind nginx, with four sample applications.
 //!
-//! The parts: [`state`] (what a folder remembers), [`web_ca`],
-//! [`secrets`] and [`files`] (what the nodes need), [`processes`] (the nodes), [`nginx`] (the front
-//! door), [`app`] (the applications), [`signing_keys`] and [`factor`] (what SAML, OpenID Connect and second factors need), [`cluster_json`]
-//! (the description for scripts), [`fill`].
+//! - [`state`]: the persistent state of a demo folder
+//! - [`web_ca`], [`secrets`], [`files`]: the files that the nodes need
+//! - [`processes`], [`nginx`]: the nodes and the reverse proxy
+//! - [`app`]: the sample applications
+//! - [`signing_keys`], [`factor`]: setup for SAML, OIDC and MFA
+//! - [`cluster_json`]: the description of the cluster for scripts
+//! - [`fill`]: synthetic sessions
 //!
-//! Promises: everything is in one folder; a second run keeps keys, ports and names; a node that is
-//! killed stays down until somebody starts it; Ctrl-C drains and stops everything, a second one
-//! stops at once. Does not: share anything with a production installation.
+//! All files are in one folder, and nothing is shared with a production installation. A second run
+//! keeps the keys, ports and names. A killed node is not restarted automatically. Ctrl-C drains and
+//! stops everything, and a second Ctrl-C stops immediately.
 
 mod app;
 mod cluster_json;
@@ -54,18 +57,17 @@ use web_ca::WebCa;
 
 /// Held while a demo runs in a folder.
 const LOCK_FILE: &str = "demo.lock";
-/// How long a page may take to be there once all nodes are ready.
+/// How long to wait for the login page once all nodes are ready.
 const PROXY_READY_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often nodes that are down are looked at: somebody may have started them.
+/// How often to check whether a stopped node has been restarted by hand.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a demo ended otherwise than by Ctrl-C.
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
-    /// Arguments that do not fit: exit 2.
+    /// Invalid arguments: exit code 2.
     #[error("{0:#}")]
     Usage(anyhow::Error),
-    /// Anything else: exit 1.
+    /// Any other error: exit code 1.
     #[error("{0:#}")]
     Failed(#[from] anyhow::Error),
 }
@@ -73,13 +75,13 @@ enum DemoError {
 /// Runs `castor demo`.
 ///
 /// # Errors
-/// What could not be made or started, with the remedy.
+/// Fails if a part of the demo cannot be created or started. The message includes the remedy.
 pub fn main(args: DemoArgs) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
     let result = runtime.block_on(run(args));
-    // A look-up of a name must not hold up the exit.
+    // A pending DNS lookup must not delay the exit.
     runtime.shutdown_background();
     result.map_err(|error| match error {
         DemoError::Usage(error) => CommandError::Usage(format!("{error:#}")),
@@ -87,17 +89,14 @@ pub fn main(args: DemoArgs) -> CommandResult {
     })
 }
 
-/// Runs the demo until it is told to stop.
-///
-/// # Errors
-/// What could not be made or started, with the remedy.
+/// Runs the demo until a stop signal arrives.
 async fn run(args: DemoArgs) -> Result<(), DemoError> {
     args.validate().map_err(DemoError::Usage)?;
     let mut stop = StopSignals::listen()?;
     let mut folder = DemoFolder::prepare(&args).await?;
     let dir = folder.dir.clone();
     let mut processes = DemoProcesses::default();
-    // What was started is stopped in the same way, however far the start came.
+    // Shutdown takes the same path however far startup got.
     let started = tokio::select! {
         started = folder.start(&args, &mut processes) => Some(started),
         () = stop.recv() => None,
@@ -122,14 +121,14 @@ async fn run(args: DemoArgs) -> Result<(), DemoError> {
     Ok(result?)
 }
 
-/// A prepared folder: everything on disk, nothing started.
+/// A folder whose files are ready, before any process is started.
 struct DemoFolder {
     dir: PathBuf,
     state: DemoState,
     nodes: Vec<NodeFiles>,
     web_ca: WebCa,
     identity: web_ca::CertificateFiles,
-    /// What the SAML application signs with.
+    /// The signing key of the SAML application.
     credential: Arc<SamlCredential>,
     nginx: Option<PathBuf>,
     directory: Option<DemoDirectory>,
@@ -205,9 +204,8 @@ impl DemoFolder {
         })
     }
 
-    /// Starts everything; what runs is in `parts`, also after an error.
-    ///
-    /// *Cancel safety*: wherever it is dropped, what runs is in `parts`.
+    /// Starts the demo. Everything that runs is recorded in `processes`, even after an error or
+    /// cancellation.
     async fn start(
         &self,
         args: &DemoArgs,
@@ -273,7 +271,8 @@ impl DemoFolder {
         build_public_url(self.nginx.is_some(), &self.state, &self.nodes, args)
     }
 
-    /// The user who has a second factor, on loopback only: beyond it no definition demands one.
+    /// Enrolls the demo user who has a second factor. Only a local demo has a service that requires
+    /// one.
     async fn enroll_factors(
         &self,
         args: &DemoArgs,
@@ -293,7 +292,7 @@ impl DemoFolder {
         registered.inspect_err(report).ok()
     }
 
-    /// The names of the nodes by their tags in tickets, for the applications.
+    /// Maps the node tags in ticket ids to node names, for display in the applications.
     async fn node_tags(
         &self,
         args: &DemoArgs,
@@ -319,7 +318,7 @@ impl DemoFolder {
         })
     }
 
-    /// Starts the applications. Beyond loopback nobody could reach them.
+    /// Starts the applications, which listen only on loopback.
     fn start_apps(
         &self,
         public_url: &str,
@@ -344,7 +343,7 @@ impl DemoFolder {
     }
 }
 
-/// The URL that people open.
+/// Returns the URL that users open.
 fn build_public_url(
     has_nginx: bool,
     state: &DemoState,
@@ -378,7 +377,8 @@ fn lock_folder(dir: &Path) -> anyhow::Result<File> {
     }
 }
 
-/// Ends nodes and nginx of an earlier run that was killed: they hold the ports of this one.
+/// Stops the nodes and the nginx of an earlier run that was killed, because they still hold the
+/// ports.
 async fn stop_stale_processes(dir: &Path, nodes: &[NodeFiles]) {
     let configs: Vec<PathBuf> = nodes.iter().map(|node| node.config.clone()).collect();
     let count = processes::stop_stale(&configs).await;
@@ -393,7 +393,7 @@ async fn stop_stale_processes(dir: &Path, nodes: &[NodeFiles]) {
     }
 }
 
-/// Waits until a page is there.
+/// Waits until `url` returns status 200.
 async fn wait_for_page(client: &DemoClient, url: &str) -> anyhow::Result<()> {
     let deadline = clock::timer_now() + PROXY_READY_TIMEOUT;
     loop {
@@ -409,7 +409,6 @@ async fn wait_for_page(client: &DemoClient, url: &str) -> anyhow::Result<()> {
     }
 }
 
-/// What a start finds out.
 struct StartupInfo {
     castor: PathBuf,
     client: DemoClient,
@@ -417,7 +416,7 @@ struct StartupInfo {
     factors: Option<MfaCredentials>,
 }
 
-/// Everything that runs, and must be stopped.
+/// Everything that must be stopped at the end.
 #[derive(Default)]
 struct DemoProcesses {
     fleet: NodeFleet,
@@ -427,7 +426,7 @@ struct DemoProcesses {
 }
 
 impl DemoProcesses {
-    /// Drains the nodes, or kills them at a further signal, and stops the rest.
+    /// Drains the nodes, or kills them on a second signal, and stops the other processes.
     async fn stop(mut self, stop: &mut StopSignals) {
         output::note("Draining; Ctrl-C again stops at once.");
         let drained = tokio::select! {
@@ -454,7 +453,6 @@ impl DemoProcesses {
     }
 }
 
-/// A running demo.
 struct RunningDemo<'a> {
     folder: DemoFolder,
     started: StartupInfo,
@@ -493,7 +491,7 @@ impl RunningDemo<'_> {
         file.write(&self.folder.dir)
     }
 
-    /// Tells where everything is, and watches until told to stop or nginx ends.
+    /// Prints the summary, and monitors the nodes until a stop signal arrives or nginx exits.
     async fn run(mut self, args: &DemoArgs, stop: &mut StopSignals) -> anyhow::Result<()> {
         self.write_cluster_file(args.is_local())?;
         output::print_summary(&self, args);
@@ -550,7 +548,7 @@ async fn wait_for_nginx_exit(nginx: &mut Option<Nginx>) -> String {
     }
 }
 
-/// Ctrl-C, SIGTERM, and the terminal's end.
+/// SIGINT, SIGTERM and SIGHUP.
 struct StopSignals {
     interrupt: Signal,
     terminate: Signal,

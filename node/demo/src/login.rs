@@ -1,6 +1,4 @@
-//! A person at the login page, played by the demo itself.
-//!
-//! Promises: keeps the cookies of the front door as a browser does. Does not: follow redirects.
+//! A scripted browser with which the demo logs in. It keeps cookies, but does not follow redirects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +11,8 @@ use super::app::encode;
 use super::http_client::{BufferedResponse, DemoClient, RequestTarget};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Cookie of a session.
 const SESSION_COOKIE: &str = "TGC";
 
-/// Somebody with a browser.
 pub(super) struct ScriptedBrowser<'a> {
     client: &'a DemoClient,
     cookies: BTreeMap<String, String>,
@@ -33,15 +29,15 @@ impl<'a> ScriptedBrowser<'a> {
     /// Opens a page.
     ///
     /// # Errors
-    /// When there is no whole answer in time.
+    /// Fails if no complete response arrives in time.
     pub(super) async fn open(&mut self, url: &str) -> anyhow::Result<BufferedResponse> {
         self.call(Method::GET, url, Bytes::new()).await
     }
 
-    /// Sends the form of `page` to `url`, with what the person types.
+    /// Posts the hidden fields of `page` and `inputs` to `url`.
     ///
     /// # Errors
-    /// When there is no whole answer in time.
+    /// Fails if no complete response arrives in time.
     pub(super) async fn submit_form(
         &mut self,
         url: &str,
@@ -54,16 +50,16 @@ impl<'a> ScriptedBrowser<'a> {
         self.call(Method::POST, url, body.into()).await
     }
 
-    /// Types name and password at the login page `url`; the answer.
+    /// Submits a user name and password on the login page `url`.
     ///
     /// # Errors
-    /// When there is no such page.
+    /// Fails if the page has no password form.
     pub(super) async fn login(
         &mut self,
         url: &str,
         (name, password): (&str, &str),
     ) -> anyhow::Result<BufferedResponse> {
-        // Otherwise the page may lead to another provider, or have no form.
+        // Without `choose=password` the page may redirect to an external IdP, or have no form.
         let separator = if url.contains('?') { '&' } else { '?' };
         let page = body_text(
             &self
@@ -77,7 +73,6 @@ impl<'a> ScriptedBrowser<'a> {
         self.submit_form(url, &page, &inputs).await
     }
 
-    /// Whether there is a session.
     pub(super) fn is_logged_in(&self) -> bool {
         self.cookies.contains_key(SESSION_COOKIE)
     }
@@ -113,12 +108,11 @@ impl<'a> ScriptedBrowser<'a> {
     }
 }
 
-/// The body as text.
 pub(super) fn body_text(response: &BufferedResponse) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }
 
-/// The hidden fields of a page. Their values need no escapes.
+/// Extracts the hidden fields of a page. Their values never contain HTML escapes.
 fn hidden_fields(page: &str) -> impl Iterator<Item = (&str, &str)> {
     let inputs = page.split("<input type=\"hidden\" name=\"").skip(1);
     inputs.filter_map(|input| {

@@ -1,8 +1,7 @@
-//! nginx before the nodes: its configuration, made from `node/demo/nginx.conf`, and its process.
+//! Configures and runs nginx as the reverse proxy of the demo.
 //!
-//! Promises: everything it writes is in `DIR/nginx`; the configuration is tested before it is
-//! started; the process is a child and ends with the demo.
-//! Does not: install nginx.
+//! Its files are in `DIR/nginx`, and the configuration is tested before the start. It runs as a
+//! child process that ends with the demo. nginx must already be installed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -20,28 +19,28 @@ use super::web_ca::CertificateFiles;
 use castor_commands::setup::templates::NginxTemplateParams;
 use castor_util::clock;
 
-/// Header by which the demo's applications learn which node answered.
+/// The response header that shows the sample applications which node served a request.
 pub(super) const UPSTREAM_HEADER: &str = "Castor-Demo-Upstream";
-/// How long nginx may take to finish what is under way.
+/// How long nginx may take to finish open requests.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the configuration depends on.
+/// The inputs of the nginx configuration.
 #[derive(Debug)]
 pub(super) struct ProxyConfig<'a> {
     pub(super) listen: IpAddr,
     pub(super) port: u16,
     pub(super) host: &'a str,
-    /// Path below which Castor answers; empty for the root.
+    /// Castor's context path; empty for the root.
     pub(super) prefix: &'a str,
     pub(super) identity: &'a CertificateFiles,
     pub(super) ca_file: &'a Path,
     pub(super) nodes: &'a [NodeFiles],
 }
 
-/// The nginx program.
+/// Finds the nginx executable.
 ///
 /// # Errors
-/// When it is not installed, with what to install.
+/// Fails with installation advice if there is none.
 pub(super) fn find_program() -> anyhow::Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain([
@@ -56,10 +55,10 @@ pub(super) fn find_program() -> anyhow::Result<PathBuf> {
     )
 }
 
-/// The configuration for `front`, with `dir` as nginx's own folder.
+/// Renders the configuration, with `dir` as nginx's folder.
 ///
 /// # Errors
-/// When the template does not fit, which a test would have found.
+/// Fails if the template is invalid, which the tests rule out.
 pub(super) fn render_config(dir: &Path, config: &ProxyConfig<'_>) -> anyhow::Result<String> {
     let upstreams = |port: fn(&NodeFiles) -> u16| {
         let nodes = config.nodes.iter();
@@ -115,7 +114,7 @@ impl Nginx {
     /// Writes the configuration, tests it and starts nginx.
     ///
     /// # Errors
-    /// When nginx refuses the configuration or cannot be started.
+    /// Fails if nginx rejects the configuration or cannot be started.
     pub(super) async fn start(
         program: &Path,
         dir: &Path,
@@ -129,7 +128,7 @@ impl Nginx {
         let command = || {
             let mut command = Command::new(program);
             command.arg("-p").arg(&dir).arg("-c").arg(&file);
-            // Until the configuration is read, nginx would log to the system's place.
+            // Otherwise nginx uses the system's error log until it has read the configuration.
             command.arg("-e").arg(dir.join("logs/error.log"));
             command.stdin(Stdio::null()).process_group(0);
             command
@@ -155,7 +154,7 @@ impl Nginx {
         })
     }
 
-    /// Waits until nginx ends, which it should not.
+    /// Waits until nginx exits unexpectedly, and returns an error message.
     ///
     /// *Cancel safety*: safe.
     pub(super) async fn wait_for_exit(&mut self) -> String {
@@ -166,14 +165,14 @@ impl Nginx {
         format!("nginx exited ({status}): see {}", self.error_log.display())
     }
 
-    /// Lets nginx finish what is under way, and ends it when that takes too long.
+    /// Stops nginx gracefully, and terminates it if that takes too long.
     pub(super) async fn stop(mut self) {
         signal_child(&self.child, Signal::QUIT);
         if tokio::time::timeout(QUIT_TIMEOUT, self.child.wait())
             .await
             .is_err()
         {
-            // The master's workers end with it on TERM, not on KILL.
+            // On TERM the master stops its workers. KILL would leave them running.
             signal_child(&self.child, Signal::TERM);
             let _ = tokio::time::timeout(QUIT_TIMEOUT, self.child.wait()).await;
         }
@@ -187,7 +186,7 @@ impl Drop for Nginx {
     }
 }
 
-/// Ends the nginx of an earlier run of this folder; whether there was one.
+/// Stops the nginx of an earlier run in this folder, and returns whether there was one.
 pub(super) async fn stop_stale(dir: &Path) -> bool {
     let dir = dir.join("nginx");
     let Ok(text) = std::fs::read_to_string(dir.join("nginx.pid")) else {

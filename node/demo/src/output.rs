@@ -1,7 +1,5 @@
-//! What the demo says to the person at the terminal.
-//!
-//! Promises: standard output; a closed terminal does not end the demo.
-//! Does not: log; the nodes' logs are in their folders.
+//! The demo's messages on standard output. Write errors are ignored, so a closed terminal does not
+//! cause a failure.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -18,12 +16,11 @@ fn print_line(text: &str) {
     let _ = out.flush();
 }
 
-/// One line.
+/// Prints one line.
 pub(super) fn note(text: &str) {
     print_line(text);
 }
 
-/// Before the nodes are started.
 pub(super) fn print_starting(dir: &Path, nodes: &[NodeFiles]) {
     print_line(&format!(
         "Starting {} in {} ...",
@@ -32,7 +29,7 @@ pub(super) fn print_starting(dir: &Path, nodes: &[NodeFiles]) {
     ));
 }
 
-/// Everything is up.
+/// Prints the URLs, the credentials and the nodes of a running demo.
 pub(super) fn print_summary(demo: &RunningDemo<'_>, args: &DemoArgs) {
     let folder = &demo.folder;
     let mut text = format!(
@@ -101,7 +98,6 @@ pub(super) fn print_summary(demo: &RunningDemo<'_>, args: &DemoArgs) {
     print_line(&text);
 }
 
-/// A node has ended.
 pub(super) fn print_node_exited(files: &NodeFiles, cause: &str, castor: &Path) {
     print_line(&format!(
         "{} exited ({cause}). The other nodes keep running. Restart it with\n  {} serve --config {}",
@@ -111,7 +107,6 @@ pub(super) fn print_node_exited(files: &NodeFiles, cause: &str, castor: &Path) {
     ));
 }
 
-/// A node that had ended is back.
 pub(super) fn print_node_restarted(files: &NodeFiles, pid: u32) {
     print_line(&format!("{} is back, process {pid}.", files.state.name));
 }

@@ -1,9 +1,8 @@
-//! The nodes as processes: started as children, watched, drained, stopped.
+//! Starts, monitors and stops the node processes.
 //!
-//! Promises: a node that ends is reported once and never started again; one that somebody else
-//! starts again from the same configuration is noticed, and stopped with the others in the end.
-//! A signal goes only to our own children or to processes whose command line names the node's
-//! configuration file. Does not: know why a node ended.
+//! A node that exits is reported once and not restarted. If it is restarted by hand with the same
+//! configuration, the demo adopts it and stops it with the others. Signals go only to child
+//! processes, or to processes whose command line names a node's configuration file.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -24,34 +23,31 @@ use super::files::NodeFiles;
 use super::http_client::DemoClient;
 use castor_util::clock;
 
-/// How long the nodes may take until all are ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long nodes of an earlier run may drain: longer than their own limit.
+/// How long the nodes of an earlier run may drain. Longer than their own drain timeout.
 const STALE_DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause between two looks at a condition that tells nobody when it changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long one look may take.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Lines of a log that are shown when a node ends too early.
+/// The number of log lines that are shown when a node fails to start.
 const LOG_TAIL_LINES: usize = 12;
 
 /// A node and its process.
 #[derive(Debug)]
 pub(super) struct NodeProcess {
     pub(super) files: NodeFiles,
-    /// Our own child, while it runs.
+    /// The child process, while it runs.
     child: Option<Child>,
-    /// A process that somebody else started from our configuration.
+    /// A process that was started outside the demo with this node's configuration.
     adopted: Option<u32>,
 }
 
 impl NodeProcess {
-    /// Process id while the node runs, as far as it is known.
+    /// Returns the process id if the node is known to be running.
     pub(super) fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id).or(self.adopted)
     }
 
-    /// Ready, and not somebody else on the same port.
+    /// Also checks the pid, in case another process listens on the same port.
     async fn is_ready_with_own_pid(&self, client: &DemoClient) -> bool {
         is_ready(client, &self.files).await && serving_pid(&self.files).await == self.pid()
     }
@@ -85,10 +81,10 @@ pub(super) struct NodeFleet {
 }
 
 impl NodeFleet {
-    /// Starts every node with `castor`.
+    /// Starts every node with the executable `castor`.
     ///
     /// # Errors
-    /// When a process cannot be started.
+    /// Fails if a process cannot be started.
     pub(super) fn start(castor: &Path, files: Vec<NodeFiles>) -> anyhow::Result<Self> {
         let mut fleet = Self { nodes: Vec::new() };
         for files in files {
@@ -102,10 +98,10 @@ impl NodeFleet {
         Ok(fleet)
     }
 
-    /// Waits until every node says that it is ready.
+    /// Waits until every node is ready.
     ///
     /// # Errors
-    /// When a node ends or takes too long; the text has the end of its log.
+    /// Fails with the tail of a node's log if it exits or takes too long.
     pub(super) async fn wait_until_ready(&mut self, client: &DemoClient) -> anyhow::Result<()> {
         let deadline = clock::timer_now() + READY_TIMEOUT;
         for node in &mut self.nodes {
@@ -127,8 +123,8 @@ impl NodeFleet {
         Ok(())
     }
 
-    /// Waits until one of our children ends; its place among the nodes and how it ended. Never
-    /// ends when no child is left.
+    /// Waits until a child exits, and returns its index and exit status. Never completes if there
+    /// are no children.
     ///
     /// *Cancel safety*: safe.
     pub(super) async fn wait_for_exit(&mut self) -> (usize, ExitStatus) {
@@ -150,7 +146,8 @@ impl NodeFleet {
         (index, status)
     }
 
-    /// Looks for nodes that somebody else started again or that ended since; their places.
+    /// Detects nodes that were restarted outside the demo, or that have exited since their
+    /// adoption.
     pub(super) async fn poll_external(&mut self, client: &DemoClient) -> Vec<ProcessEvent> {
         let mut events = Vec::new();
         for (index, node) in self.nodes.iter_mut().enumerate() {
@@ -171,7 +168,7 @@ impl NodeFleet {
         events
     }
 
-    /// Asks every node to drain and end, and waits until all have ended.
+    /// Sends SIGTERM to every node, and waits until all have exited.
     pub(super) async fn drain(&mut self) {
         self.signal_all(Signal::TERM);
         while self.any_running() {
@@ -179,7 +176,7 @@ impl NodeFleet {
         }
     }
 
-    /// Ends every node at once.
+    /// Kills every node.
     pub(super) fn kill(&self) {
         self.signal_all(Signal::KILL);
     }
@@ -191,7 +188,7 @@ impl NodeFleet {
     }
 
     fn any_running(&mut self) -> bool {
-        // Every node is looked at, so that none stays unreaped.
+        // Do not short-circuit, so that every child is reaped.
         self.nodes
             .iter_mut()
             .filter_map(|node| node.is_running().then_some(()))
@@ -200,12 +197,11 @@ impl NodeFleet {
     }
 }
 
-/// What happened to a node that is not our child.
+/// A change of a node that is not a child process. The first field is the node's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProcessEvent {
-    /// It was started again, with this process id.
+    /// The node is running again, with this process id.
     Restarted(usize, u32),
-    /// It ended again.
     Exited(usize),
 }
 
@@ -222,16 +218,16 @@ fn start_node(castor: &Path, files: &NodeFiles) -> anyhow::Result<Child> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        // Ctrl-C at the terminal is for the demo, which drains the nodes.
+        // Keep Ctrl-C from reaching the node directly. The demo drains it instead.
         .process_group(0)
         .kill_on_drop(true);
     for (name, _) in std::env::vars_os() {
-        // What configures a node from the environment would configure all of them alike.
+        // Settings from the environment would give all nodes the same values.
         if name.to_string_lossy().starts_with("CASTOR_") {
             command.env_remove(&name);
         }
     }
-    // A service manager that watches the demo must not hear from the nodes.
+    // The nodes must not notify a service manager that supervises the demo.
     command
         .env_remove("NOTIFY_SOCKET")
         .env_remove("WATCHDOG_USEC");
@@ -247,14 +243,14 @@ async fn is_ready(client: &DemoClient, files: &NodeFiles) -> bool {
     response.is_ok_and(|response| response.status == 200)
 }
 
-/// The process that serves the administration socket, when it runs this node's configuration.
+/// Returns the process behind the administration socket, if it runs this node's configuration.
 async fn serving_pid(files: &NodeFiles) -> Option<u32> {
     let stream = UnixStream::connect(&files.admin_socket).await.ok()?;
     let pid = u32::try_from(stream.peer_cred().ok()?.pid()?).ok()?;
     runs_config(pid, &files.config).then_some(pid)
 }
 
-/// Signals our own child; nothing when it has ended.
+/// Signals a child process, unless it has exited.
 pub(super) fn signal_child(child: &Child, signal: Signal) {
     let pid = child
         .id()
@@ -266,8 +262,8 @@ pub(super) fn signal_child(child: &Child, signal: Signal) {
     }
 }
 
-/// Whether a process serves this configuration. People give it as they stand: the path may be relative to
-/// the folder of that process.
+/// Returns whether a process runs `serve` with this configuration. The path on its command line may
+/// be relative to its working directory.
 fn runs_config(pid: u32, config: &Path) -> bool {
     let folder = std::fs::read_link(format!("/proc/{pid}/cwd")).unwrap_or_default();
     std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| {
@@ -288,11 +284,11 @@ fn signal_by_config(pid: u32, config: &Path, signal: Signal) {
     }
 }
 
-/// Ends what an earlier run of this folder left behind when it was killed itself: processes whose
-/// command line names one of `files`. How many there were.
+/// Stops the nodes that a killed run has left behind, and returns their number. `files` are their
+/// configuration files.
 pub(super) async fn stop_stale(files: &[PathBuf]) -> usize {
     let stale = find_stale(files);
-    // Once: a second SIGTERM would tell a node not to drain.
+    // Signal only once, because a second SIGTERM aborts the drain.
     for (pid, file) in &stale {
         signal_by_config(*pid, file, Signal::TERM);
     }
@@ -332,8 +328,8 @@ fn log_tail(log: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// A shell that has these arguments on its command line, and waits for its standard input to end. It
-    /// answers first: a process that was only just started has no command line yet.
+    /// Spawns a shell with these arguments that runs until its standard input closes. Waits for its
+    /// first output, because a new process has no command line yet.
     fn spawn_dummy(folder: &Path, arguments: &[&str]) -> std::process::Child {
         use std::io::Read as _;
         let mut child = std::process::Command::new("/bin/sh")

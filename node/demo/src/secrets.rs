@@ -1,8 +1,8 @@
-//! The cluster's authority, the nodes' certificates and the key ring, in `DIR/pki` and the nodes'
+//! Creates the cluster CA, the node certificates and the key ring, in `DIR/pki` and the nodes'
 //! folders.
 //!
-//! Promises: made where they are missing and kept otherwise; a certificate with less than a week
-//! left is issued anew. Does not: rotate keys.
+//! Existing files are kept, but a certificate with less than a week left is reissued. Keys are
+//! never rotated.
 
 use std::path::Path;
 
@@ -15,10 +15,10 @@ use super::state::create_private_dir;
 use castor_commands::setup::secrets::{self, CA_VALIDITY_DAYS, CertificateFiles, RenewalPolicy};
 use castor_util::clock::{Clock, Rng};
 
-/// Makes what is missing.
+/// Creates the files that do not exist yet.
 ///
 /// # Errors
-/// When a file cannot be read, used or written.
+/// Fails if a file cannot be read, parsed or written.
 pub(super) fn create_missing(
     dir: &Path,
     nodes: &[NodeFiles],

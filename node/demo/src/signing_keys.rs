@@ -1,7 +1,5 @@
-//! The keys that sign for applications with SAML and OpenID Connect, as `castor saml keys init` and `castor oidc keys init` make
-//! them.
-//!
-//! Promises: made at the first start and kept; afterwards every node publishes them. Does not: change keys.
+//! Creates the SAML and OIDC signing keys, as `castor saml keys init` and `castor oidc keys init`
+//! do. Existing keys are never changed.
 
 use std::time::Duration;
 
@@ -17,14 +15,14 @@ use castor_commands::saml::generate_signing_key;
 use castor_web::paths::{OIDC_DISCOVERY, SAML_METADATA};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// A longer key would take longer to make, and protect nothing here.
+/// A longer key would take longer to generate, and a demo does not need one.
 const KEY_BITS: u32 = 2048;
 const VALIDITY_DAYS: u32 = 3650;
 
-/// Makes the keys that are missing, and waits until all nodes have them.
+/// Creates the missing keys, and waits until all nodes publish them.
 ///
 /// # Errors
-/// When a node refuses or does not answer.
+/// Fails if a node refuses or does not respond.
 pub(super) async fn create_missing(client: &DemoClient, nodes: &[NodeFiles]) -> anyhow::Result<()> {
     let socket = &nodes.first().context("no node")?.admin_socket;
     let call = async |method, path: String, body: Bytes| -> anyhow::Result<Value> {

@@ -1,9 +1,9 @@
-//! What a demo folder remembers between runs: names, ports, the password (`demo.json`, 0600).
+//! The state that a demo folder keeps between runs: node names, ports and passwords (`demo.json`,
+//! mode 0600).
 //!
-//! The file is also the mark of a folder made by the demo: `--fill` works nowhere else.
-//!
-//! Promises: written atomically; a second run keeps everything; a folder with other things in it is
-//! refused. Does not: remember other arguments than the number of nodes.
+//! The file is written atomically. It also marks the folder as a demo's: `--fill` works nowhere
+//! else, and a non-empty folder without it is refused. The number of nodes is the only argument
+//! that is remembered.
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -17,31 +17,30 @@ pub(super) use castor_commands::setup::create_private_dir;
 use castor_commands::setup::random_password;
 use castor_util::clock::Rng;
 
-/// File that marks a demo folder.
 pub(super) const STATE_FILE: &str = "demo.json";
-/// The user of every demo.
+/// The ordinary demo user.
 pub(super) const USERNAME: &str = "casuser";
-/// The user of every demo who may change everything in the console.
+/// The console administrator.
 pub(super) const ADMIN: &str = "casadmin";
-/// The user of every demo who has the help desk role in the console, and the password of [`ADMIN`].
+/// The user with the help desk role, who has the same password as [`ADMIN`].
 pub(super) const HELP_DESK: &str = "cashelp";
 /// The password of a demo on loopback.
 pub(super) const LOCAL_PASSWORD: &str = "Mellon";
 const VERSION: u32 = 1;
-/// Ports asked for first, so that a demo is where its documentation says when they are free.
+/// The preferred ports, which match the documentation.
 const PROXY_PORT: u16 = 8443;
 const APP_PORTS: [u16; 2] = [8481, 8482];
 const SAML_APP_PORT: u16 = 8483;
 const OIDC_APP_PORT: u16 = 8484;
 const NODE_PORT: u16 = 8501;
-/// So many nodes have a port of one kind in a row, then come the two other kinds, and then as many further nodes.
+/// Node ports are allocated in blocks of this size: HTTP, operations, cluster, and then the same
+/// for the next nodes.
 const PORT_BLOCK_SIZE: u16 = 20;
 /// From a node's HTTP port to its primary port.
 const PRIMARY_OFFSET: u16 = 200;
-/// Nodes at the first run.
 const DEFAULT_NODE_COUNT: usize = 3;
 
-/// What is remembered.
+/// The content of `demo.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DemoState {
     version: u32,
@@ -52,30 +51,30 @@ pub(super) struct DemoState {
     pub(super) admin_password: String,
     /// Port of nginx.
     pub(super) front_port: u16,
-    /// Ports of the two applications that speak CAS.
+    /// The ports of the two CAS applications.
     pub(super) app_ports: [u16; 2],
-    /// Port of the one that speaks SAML; 0 until it has one.
+    /// 0 until it is allocated.
     #[serde(default)]
     pub(super) saml_app_port: u16,
-    /// Port of the one that speaks OpenID Connect; 0 until it has one.
+    /// 0 until it is allocated.
     #[serde(default)]
     pub(super) oidc_app_port: u16,
     /// The nodes, in order; a run may use fewer.
     pub(super) nodes: Vec<NodeState>,
-    /// How many of them the latest run has started; 0 in folders of demos that did not say so.
+    /// The number of nodes in the latest run. 0 in files of earlier versions.
     #[serde(default)]
     pub(super) started: usize,
-    /// Whether all of it was ever up: from then on people know the ports.
+    /// Set after the first successful start, because users may rely on the ports from then on.
     #[serde(rename = "up", default = "default_true")]
     ports_are_final: bool,
 }
 
-/// Folders of demos that did not say so.
+/// The default for files of earlier versions.
 fn default_true() -> bool {
     true
 }
 
-/// Folders of demos that had no console.
+/// Also the default for files of versions without a console.
 fn local_password() -> String {
     LOCAL_PASSWORD.to_owned()
 }
@@ -85,7 +84,7 @@ fn local_password() -> String {
 pub(super) struct NodeState {
     pub(super) name: String,
     pub(super) http_port: u16,
-    /// 0 until it has one.
+    /// 0 until it is allocated.
     #[serde(default)]
     pub(super) primary_port: u16,
     pub(super) ops_port: u16,
@@ -93,10 +92,10 @@ pub(super) struct NodeState {
 }
 
 impl DemoState {
-    /// Reads the state of `dir`, or makes one at the first run; at least `nodes` nodes.
+    /// Loads or creates the state of `dir`, with at least `nodes` nodes.
     ///
     /// # Errors
-    /// When the folder holds other things, or no port is free.
+    /// Fails if the folder has foreign content, or no port is free.
     pub(super) fn load_or_create(
         dir: &Path,
         nodes: Option<u8>,
@@ -154,7 +153,7 @@ impl DemoState {
         for node in state.nodes.iter_mut().filter(|node| node.primary_port == 0) {
             node.primary_port = ports.primary(node.http_port)?;
         }
-        // A door that others can reach must not open with a password that everybody knows.
+        // A demo that is reachable from other machines must not use the well-known password.
         for password in [&mut state.password, &mut state.admin_password] {
             if !local && password == LOCAL_PASSWORD {
                 *password = random_password(rng);
@@ -164,8 +163,8 @@ impl DemoState {
         Ok(state)
     }
 
-    /// Two demos that start at the same moment find the same ports free, and one of them fails. Nobody
-    /// knows its ports yet, so it takes others for those that are taken when it is started again.
+    /// Two demos that start simultaneously pick the same ports, and one of them fails. Its ports
+    /// were never announced, so the next start may replace those that are taken.
     fn replace_taken_ports(&mut self, ports: &mut PortAllocator) -> anyhow::Result<()> {
         ports.used.extend(self.ports());
         let others = [
@@ -196,10 +195,10 @@ impl DemoState {
         Ok(())
     }
 
-    /// Remembers that everything is up, so that the ports stay.
+    /// Records a successful start, after which the ports no longer change.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if the file cannot be written.
     pub(super) fn finalize_ports(&mut self, dir: &Path) -> anyhow::Result<()> {
         if self.ports_are_final {
             return Ok(());
@@ -208,10 +207,10 @@ impl DemoState {
         self.save(dir)
     }
 
-    /// Checks that the kept ports of the first `nodes` nodes, and the front's, are free.
+    /// Checks that the TCP ports of the first `nodes` nodes, the applications and nginx are free.
     ///
     /// # Errors
-    /// The port that is taken, and what to do.
+    /// Names the port that is in use.
     pub(super) fn check_ports(&self, nodes: usize, nginx: bool) -> anyhow::Result<()> {
         let [first, second] = self.app_ports;
         let apps = [first, second, self.saml_app_port, self.oidc_app_port];
@@ -261,24 +260,18 @@ impl DemoState {
     }
 }
 
-/// Writes a file that only its owner can read, whole or not at all.
-///
-/// # Errors
-/// When it cannot be written.
+/// Atomically writes a file that only its owner can read.
 pub(super) fn write_private(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     write_with_mode(path, bytes, 0o600)
 }
 
-/// Writes a file whole or not at all: under another name first, then renamed.
-///
-/// # Errors
-/// When it cannot be written.
+/// Writes a file atomically, by renaming a temporary file.
 pub(super) fn write_with_mode(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}.new", std::process::id()));
     let temporary = PathBuf::from(temporary);
     let written = (|| {
-        // A leftover of a run that was killed may have another mode.
+        // A temporary file from a killed run may have another mode.
         let _ = std::fs::remove_file(&temporary);
         let mut options = std::fs::File::options();
         let mut file = options
@@ -311,7 +304,8 @@ fn require_empty_folder(dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Binds and lets go again, as the servers do: a port in the aftermath of a connection is free.
+/// Tests a port by binding it with `SO_REUSEADDR`, as the servers do, so that a port in `TIME_WAIT`
+/// is considered free.
 fn bind_tcp(port: u16) -> std::io::Result<u16> {
     use socket2::{Domain, Socket, Type};
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -327,7 +321,7 @@ fn bind_udp(port: u16) -> std::io::Result<u16> {
     Ok(socket.local_addr()?.port())
 }
 
-/// Finds free ports and never gives one twice.
+/// Allocates free ports, each at most once.
 #[derive(Default)]
 struct PortAllocator {
     used: Vec<u16>,
@@ -347,7 +341,8 @@ impl PortAllocator {
         })
     }
 
-    /// The primary port of another demo may be closed and look free. So only the owner of the usual port takes it.
+    /// Another demo's primary port may be closed and appear free. A default primary port is
+    /// therefore used only together with its default HTTP port.
     fn primary(&mut self, http_port: u16) -> anyhow::Result<u16> {
         let is_default = (NODE_PORT..NODE_PORT + PRIMARY_OFFSET).contains(&http_port);
         self.tcp(if is_default {
@@ -365,7 +360,7 @@ impl PortAllocator {
         self.allocate(preferred, bind_udp)
     }
 
-    /// `wanted` when it is free, else one that the system gives.
+    /// Returns `preferred` if it is free, and otherwise an ephemeral port.
     fn allocate(
         &mut self,
         preferred: u16,
@@ -390,7 +385,7 @@ mod tests {
 
     use super::*;
 
-    /// Each of these tests looks for the same free ports, and while one looks they are not free for another.
+    /// Serializes the tests, because they probe the same ports.
     fn lock_ports() -> MutexGuard<'static, ()> {
         static PORT_LOCK: Mutex<()> = Mutex::new(());
         PORT_LOCK.lock().unwrap_or_else(PoisonError::into_inner)

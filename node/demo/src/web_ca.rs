@@ -1,8 +1,8 @@
-//! The demo's own authority for web certificates, and the certificates it issues.
+//! The demo's CA for HTTPS certificates. It is separate from the cluster CA, which authenticates
+//! nodes.
 //!
-//! Promises: made once and kept; a certificate is made anew when its names do not suffice or it
-//! has less than a week left. Does not: have anything to do with the cluster's authority, which
-//! says who may be a node.
+//! The CA is created once. A certificate is reissued if it lacks a host name or has less than a
+//! week left.
 
 use std::path::{Path, PathBuf};
 
@@ -16,23 +16,21 @@ use castor_util::clock::Clock;
 
 pub(super) use castor_commands::setup::secrets::CertificateFiles;
 
-/// Name of the authority.
 const CA_NAME: &str = "demo";
 
-/// The authority, in its folder.
 pub(super) struct WebCa {
     folder: PathBuf,
-    /// The authority's certificate.
+    /// The path of the CA certificate.
     pub(super) certificate: PathBuf,
     ca: CertificateAuthority,
     now_ms: u64,
 }
 
 impl WebCa {
-    /// Opens the authority in `folder`, or makes it.
+    /// Loads or creates the CA in `folder`.
     ///
     /// # Errors
-    /// When its files cannot be read, written or used.
+    /// Fails if its files cannot be read, parsed or written.
     pub(super) fn open(folder: &Path, clock: &Clock) -> anyhow::Result<Self> {
         let folder = create_private_dir(folder)?;
         let now_ms = clock.wall_ms();
@@ -48,10 +46,10 @@ impl WebCa {
         })
     }
 
-    /// A certificate named `name` for these hosts; the kept one when it still fits.
+    /// Returns the certificate `name` for `hosts`, and reuses the existing one if possible.
     ///
     /// # Errors
-    /// When it cannot be made or written.
+    /// Fails if it cannot be issued or written.
     pub(super) fn load_or_issue(
         &self,
         name: &str,

@@ -1,7 +1,7 @@
-//! The CAS client of the applications: validates a ticket, reads a logout request.
+//! The CAS client of the sample applications. It validates tickets and parses logout requests.
 //!
-//! Promises: a ticket is believed only when the front door, verified by TLS, says so.
-//! Does not: try a ticket twice; the balancer re-sends where that is safe.
+//! Tickets are validated at the public URL over verified TLS. The client never retries; the load
+//! balancer does where that is safe.
 
 use std::time::Duration;
 
@@ -13,19 +13,18 @@ use super::sessions::CasSession;
 use castor_util::clock;
 use castor_util::percent::encode;
 
-/// The balancer may ask three nodes for 3 s each.
+/// The load balancer may try three nodes for 3 s each.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(12);
-/// Longest ticket that is asked about.
 const MAX_TICKET_BYTES: usize = 256;
 
-/// Why a person is not let in.
+/// Why a login to a sample application failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AppLoginError {
     /// Castor refused the ticket, with this code.
     TicketRejected(String),
-    /// A message of SAML does not count.
+    /// A SAML or OIDC message is invalid.
     InvalidMessage(String),
-    /// Castor could not be asked or its answer not be understood.
+    /// Castor could not be reached, or its response could not be parsed.
     Unavailable(String),
 }
 
@@ -55,7 +54,7 @@ struct AuthenticationFailure {
     code: String,
 }
 
-/// Validates `ticket` for `service` at the front door.
+/// Validates `ticket` for `service`.
 pub(super) async fn validate(
     setup: &AppSetup,
     service: &str,
@@ -136,7 +135,7 @@ fn build_session(
     }
 }
 
-/// The tag of the issuing node: the first four characters of the last part.
+/// Returns the tag of the issuing node: the first four characters of the ticket's last part.
 pub(super) fn issuer_tag(ticket: &str) -> &str {
     let tags = ticket.rsplit('-').next().unwrap_or_default();
     tags.get(..4).unwrap_or_default()
@@ -150,7 +149,7 @@ fn attribute_values(value: &serde_json::Value) -> Vec<String> {
     }
 }
 
-/// The port of the node that answered: the last of those that nginx asked.
+/// Returns the port of the node that responded, which is the last one that nginx tried.
 fn last_port(upstreams: &str) -> Option<u16> {
     upstreams
         .rsplit([',', ' '])
@@ -161,7 +160,7 @@ fn last_port(upstreams: &str) -> Option<u16> {
         .ok()
 }
 
-/// Kind, sequence and the last three characters: what may be shown of a ticket.
+/// Keeps only the kind, the sequence number and the last three characters.
 fn mask_ticket(ticket: &str) -> String {
     let mut parts = ticket.splitn(3, '-');
     let (kind, sequence) = (
@@ -176,7 +175,7 @@ fn mask_ticket(ticket: &str) -> String {
     format!("{kind}-{sequence}-*****{tail}")
 }
 
-/// The ticket in a `LogoutRequest`, as the usual clients find it.
+/// Extracts the ticket from a `LogoutRequest` by text search, as common CAS clients do.
 pub(super) fn session_index(document: &str) -> Option<&str> {
     let (_, rest) = document.split_once("SessionIndex>")?;
     let (ticket, _) = rest.split_once('<')?;

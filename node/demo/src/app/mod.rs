@@ -1,9 +1,8 @@
-//! Small web applications that sign people in, as any application would: two by CAS, one by SAML 2 ([`saml`]), and one by
-//! OpenID Connect ([`oidc`]).
+//! The sample web applications: two CAS clients, a SAML SP ([`saml`]) and an OIDC client
+//! ([`oidc`]).
 //!
-//! Promises: they use the front door only, over HTTPS verified against the demo's authority;
-//! every page works without JavaScript; sessions are bounded.
-//! Does not: keep anything longer than the process lives.
+//! They reach Castor only through its public URL, over HTTPS verified against the demo's CA. Every
+//! page works without JavaScript. Sessions are kept in memory, and their number is limited.
 
 mod client;
 mod oidc;
@@ -39,7 +38,6 @@ pub(super) use castor_util::percent::encode;
 pub(super) use saml::{credential, metadata};
 pub(super) use tags::discover as discover_tags;
 
-/// Bounds of the applications' listeners.
 const LIMITS: ListenerLimits = ListenerLimits {
     connections: 256,
     head: Duration::from_secs(5),
@@ -47,13 +45,13 @@ const LIMITS: ListenerLimits = ListenerLimits {
     idle: Duration::from_secs(75),
 };
 
-/// Who an application is.
+/// The name and appearance of an application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 pub(super) struct AppIdentity {
     name: &'static str,
     title: &'static str,
     tagline: &'static str,
-    /// Whether it has the page [`MFA_PAGE`].
+    /// Whether it serves [`MFA_PAGE`].
     #[serde(rename = "has_secret")]
     has_mfa_page: bool,
     #[serde(skip)]
@@ -94,27 +92,27 @@ const IDENTITIES: [AppIdentity; 4] = [
 /// Path of the page that needs a second factor.
 pub(super) const MFA_PAGE: &str = "secret";
 
-/// What all applications need to know.
+/// The configuration that all applications share.
 #[derive(Clone)]
 pub(super) struct AppSetup {
-    /// Front door, with the context path.
+    /// Castor's public URL, including the context path.
     pub(super) public_url: String,
     pub(super) client: DemoClient,
-    /// Nodes by the port of their listener, to name the one that answered.
+    /// Node names by listener port, to show which node responded.
     pub(super) nodes_by_port: BTreeMap<u16, String>,
     /// Nodes by their tag in ticket ids.
     pub(super) nodes_by_tag: BTreeMap<String, String>,
-    /// What the SAML application signs with.
+    /// The signing key of the SAML application.
     pub(super) credential: Arc<SamlCredential>,
     pub(super) clock: Clock,
     pub(super) rng: Rng,
 }
 
-/// One application, with what it knows of each visitor.
+/// A sample application. `V` is the data of one session.
 struct DemoApp<V> {
     identity: AppIdentity,
     other_apps: Vec<AppLink>,
-    /// This application's own address, which is also the service that it asks tickets for.
+    /// The URL of this application, which is also its CAS `service`.
     url: String,
     setup: AppSetup,
     sessions: AppSessions<V>,
@@ -129,15 +127,15 @@ struct AppLink {
 
 type CasAppState = State<Arc<DemoApp<CasSession>>>;
 
-/// The address of the application on `port`.
+/// Returns the URL of the application on `port`.
 pub(super) fn url(port: u16) -> String {
     format!("http://127.0.0.1:{port}/")
 }
 
-/// Serves all applications on loopback; the third one speaks SAML, and the last one OpenID Connect.
+/// Serves all applications on loopback. The third uses SAML, and the fourth OIDC.
 ///
 /// # Errors
-/// When a port is taken.
+/// Fails if a port is in use.
 pub(super) fn serve(ports: [u16; 4], setup: &AppSetup) -> anyhow::Result<Vec<RunningListener>> {
     let pages = Arc::new(AppPages::new()?);
     let metrics = ServerMetrics::register(&prometheus::Registry::new())?;
@@ -207,7 +205,8 @@ impl<V: Clone> DemoApp<V> {
         }
     }
 
-    /// Begins a session, which `ticket` names at Castor, and goes on to `to`.
+    /// Creates a session and redirects to `target`. `ticket` identifies the session in logout
+    /// requests.
     fn start_session(&self, ticket: &str, session: V, target: &str) -> Response {
         let cookie = self.sessions.create(ticket, session);
         let mut response = redirect(target);
@@ -215,7 +214,6 @@ impl<V: Clone> DemoApp<V> {
         response
     }
 
-    /// The page of somebody who is not let in.
     fn error_page(&self, error: &AppLoginError) -> Response {
         self.pages
             .login_error(&self.identity, &self.other_apps, error)
@@ -234,7 +232,7 @@ fn cas_router(application: DemoApp<CasSession>) -> Router {
     router.with_state(Arc::new(application))
 }
 
-/// Style sheet and picture.
+/// Serves the style sheet and the icon.
 fn asset_routes(identity: AppIdentity) -> Router {
     let icon = ([(header::CONTENT_TYPE, "image/svg+xml")], identity.icon);
     Router::new()
@@ -242,7 +240,7 @@ fn asset_routes(identity: AppIdentity) -> Router {
         .route("/icon.svg", get(async move || icon))
 }
 
-/// Headers of every answer: nothing from elsewhere, never in a frame, never kept.
+/// Forbids external resources, framing and caching.
 async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     for (name, value) in [
@@ -283,8 +281,7 @@ async fn home(
     }
 }
 
-/// The page that needs a second factor: the definition for its address demands it, so only a ticket for this address will
-/// do.
+/// The service definition for this URL requires MFA, so only a ticket for this URL is accepted.
 async fn mfa_page(
     State(app): CasAppState,
     Query(query): Query<HomeQuery>,
@@ -318,7 +315,7 @@ fn redirect(location: &str) -> Response {
 
 async fn accept_ticket(app: &DemoApp<CasSession>, service: &str, ticket: &str) -> Response {
     match client::validate(&app.setup, service, ticket).await {
-        // The ticket leaves the address bar; it is used up anyway.
+        // Redirect to remove the used ticket from the address bar.
         Ok(session) => app.start_session(ticket, session, service),
         Err(error) => app.error_page(&error),
     }
@@ -339,7 +336,7 @@ struct LogoutForm {
     logout_request: Option<String>,
 }
 
-/// Back-channel logout, as CAS servers send it: names the ticket of the session that ended.
+/// Handles a CAS back-channel logout request, which names the ticket of the ended session.
 async fn logout_request(State(app): CasAppState, Form(form): Form<LogoutForm>) -> Response {
     let index = form
         .logout_request

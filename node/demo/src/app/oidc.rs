@@ -1,13 +1,14 @@
-//! The application that signs people in by OpenID Connect, with the code flow and PKCE.
+//! The sample OIDC client, which uses the authorization code flow with PKCE.
 //!
-//! | path | what it takes |
+//! | path | purpose |
 //! |---|---|
-//! | `/callback` | the browser that comes back with a code |
-//! | `/logout` | a token by which Castor says that a session has ended |
-//! | `/signed-out` | the browser after signing out |
+//! | `/callback` | the redirect URI |
+//! | `/logout` | back-channel logout |
+//! | `/signed-out` | the post-logout redirect URI |
 //!
-//! Promises: an `id_token` counts only if Castor signed it for this application, now, and as the answer to the request of this
-//! browser. Does not: keep addresses or keys. It asks anew each time, so a changed key counts at once.
+//! An ID token is accepted only if Castor signed it for this client, it is currently valid, and it
+//! belongs to this browser's request. The discovery document and the keys are not cached, so a key
+//! rotation applies immediately.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -36,22 +37,21 @@ use super::sessions::AppSessions;
 use super::{DemoApp, encode, redirect};
 use castor_web::paths::{LOGOUT, OIDC_DISCOVERY};
 
-/// By which name and secret Castor knows the application. Its definition has them, too.
+/// The client credentials, which must match the service definition.
 pub(super) const CLIENT_ID: &str = "observatory";
 pub(super) const CLIENT_SECRET: &str = "OnlyForTheDemoOnThisMachine";
 const SCOPES: &str = "openid profile email";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
-/// How far the clocks of Castor and the application may be apart.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 
-/// What is known of a person who came in.
+/// The session of a logged-in user.
 #[derive(Clone, Serialize)]
 pub(super) struct OidcSession {
     pub(super) name: String,
     id_token: Vec<(String, String)>,
     userinfo: Vec<(String, String)>,
     since: String,
-    /// How often the application got other tokens.
+    /// The number of token refreshes.
     refreshed: u32,
     #[serde(skip)]
     subject: String,
@@ -61,7 +61,6 @@ pub(super) struct OidcSession {
     tokens: TokenResponse,
 }
 
-/// What Castor gives for a code, or for a refresh token.
 #[derive(Clone, Deserialize)]
 struct TokenResponse {
     access_token: String,
@@ -69,7 +68,7 @@ struct TokenResponse {
     id_token: String,
 }
 
-/// A request for a sign-in that has no answer yet.
+/// An authorization request that awaits its response.
 #[derive(Clone)]
 struct PendingLogin {
     state: String,
@@ -77,10 +76,9 @@ struct PendingLogin {
     verifier: String,
 }
 
-/// The application, as a client of the provider.
 pub(super) struct OidcApp {
     app: DemoApp<OidcSession>,
-    /// Each browser has its own, so that nobody can bring a code of somebody else.
+    /// Bound to the browser by a cookie, so that an attacker cannot inject another user's code.
     pending_logins: AppSessions<PendingLogin>,
 }
 
@@ -90,7 +88,6 @@ fn invalid_message(message: impl Display) -> AppLoginError {
     AppLoginError::InvalidMessage(message.to_string())
 }
 
-/// The claims as text.
 fn claims_to_strings(claims: &Map<String, Value>) -> Vec<(String, String)> {
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -132,7 +129,7 @@ impl OidcApp {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Asks Castor, over verified HTTPS. With `fields` it sends a form.
+    /// Sends a request to Castor over verified HTTPS. With `fields` it is a form POST.
     async fn request_json<T: DeserializeOwned>(
         &self,
         url: &str,
@@ -168,25 +165,25 @@ impl OidcApp {
             return Err(invalid_message(format!("Castor says {code}")));
         }
         serde_json::from_slice(&response.body).map_err(|_| {
-            // The parser's message could have a part of a token.
+            // Omit the parser's message, which could contain part of a token.
             AppLoginError::Unavailable(format!("{url} says {}", response.status))
         })
     }
 
-    /// What Castor says about itself.
+    /// Fetches the discovery document.
     async fn discover(&self) -> Result<OidcEndpoints, AppLoginError> {
         let public_url = &self.app.setup.public_url;
         let [discovery, ..] = OIDC_DISCOVERY;
         let url = format!("{public_url}{discovery}");
         let provider: OidcEndpoints = self.request_json(&url, None, None).await?;
-        // Otherwise another provider could answer for this one.
+        // Otherwise one provider could impersonate another.
         match url.strip_suffix("/.well-known/openid-configuration") {
             Some(issuer) if issuer == provider.issuer => Ok(provider),
             _ => Err(invalid_message("the issuer does not match its URL")),
         }
     }
 
-    /// Sends the browser to Castor.
+    /// Redirects the browser to the authorization endpoint.
     async fn start_login(&self) -> Result<Response, AppLoginError> {
         let provider = self.discover().await?;
         let pending = PendingLogin {
@@ -210,7 +207,7 @@ impl OidcApp {
         Ok(response)
     }
 
-    /// The person behind the code that a browser brings.
+    /// Validates the authorization response and redeems its code.
     async fn complete_login(
         &self,
         query: &CallbackQuery,
@@ -252,7 +249,7 @@ impl OidcApp {
             .await
     }
 
-    /// Checks a token of Castor for this application.
+    /// Fetches the provider's keys and runs `check` with them.
     async fn verify_token(
         &self,
         provider: &OidcEndpoints,
@@ -272,7 +269,7 @@ impl OidcApp {
         check(&expected).map_err(invalid_message)
     }
 
-    /// What tokens say about a person. After a refresh there is no nonce.
+    /// Verifies the tokens and fetches the userinfo. After a refresh there is no nonce.
     async fn build_session(
         &self,
         provider: &OidcEndpoints,
@@ -307,14 +304,13 @@ impl OidcApp {
         })
     }
 
-    /// The same person with other tokens.
     async fn refresh_session(&self, session: &OidcSession) -> Result<OidcSession, AppLoginError> {
         let token = session.tokens.refresh_token.as_deref();
         let token = token.ok_or_else(|| invalid_message("there is no refresh token"))?;
         let provider = self.discover().await?;
         let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
         let mut tokens = self.request_tokens(&provider, &grant).await?;
-        // Castor may let the old one go on.
+        // Keep the old refresh token if Castor did not rotate it.
         tokens.refresh_token = tokens.refresh_token.or(Some(token.to_owned()));
         let renewed = self.build_session(&provider, tokens, None).await?;
         if renewed.subject != session.subject {
@@ -326,7 +322,7 @@ impl OidcApp {
         })
     }
 
-    /// Ends the sessions that a logout token means.
+    /// Ends the sessions that a logout token identifies.
     async fn process_logout_token(&self, token: &str) -> Result<(), AppLoginError> {
         let provider = self.discover().await?;
         let check = |expected: &TokenValidator<'_>| expected.verify_logout_token(token);
@@ -369,7 +365,6 @@ async fn login_again(State(client): OidcAppState) -> Response {
     result.unwrap_or_else(|error| client.app.error_page(&error))
 }
 
-/// What a browser brings back.
 #[derive(Deserialize)]
 struct CallbackQuery {
     code: Option<String>,
@@ -384,7 +379,7 @@ async fn callback(
     headers: HeaderMap,
 ) -> Response {
     let pending = client.pending_logins.find(&headers);
-    // Each request has one answer.
+    // Each request accepts only one response.
     client.pending_logins.remove(&headers);
     client.start_session(client.complete_login(&query, pending).await)
 }
@@ -428,7 +423,6 @@ struct LogoutTokenForm {
     logout_token: String,
 }
 
-/// Back-channel logout.
 async fn back_channel_logout(
     State(client): OidcAppState,
     Form(form): Form<LogoutTokenForm>,

@@ -1,4 +1,4 @@
-//! The application with OpenID Connect, before a front door that signs whatever the test wants.
+//! Tests the sample OIDC client against a mock provider that signs arbitrary claims.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -25,7 +25,7 @@ fn sign_token(kind: JwtKind, claims: &Value) -> String {
     sign(kind, claims.as_object().unwrap(), "k", &key).unwrap()
 }
 
-/// The provider below this address. A code or refresh token is the claims that it gives.
+/// Builds the mock provider. Its codes and refresh tokens are the JSON claims to issue.
 pub(super) fn mock_provider(public_url: &Arc<OnceLock<String>>) -> Router {
     let public_url = Arc::clone(public_url);
     let discovery = move || async move {
@@ -83,7 +83,7 @@ impl Fixture {
         })
     }
 
-    /// What the application asks for, and the cookie of the browser.
+    /// Returns the parameters of the authorization request, and the browser's cookie.
     async fn start_oidc_login(&self) -> (BTreeMap<String, String>, String) {
         let (status, headers, _) = self.get(self.oidc_port, "/", "").await;
         assert_eq!(status, 302);
@@ -97,7 +97,7 @@ impl Fixture {
         (fields.collect(), cookie(&headers))
     }
 
-    /// Comes back with a code for these claims.
+    /// Calls the redirect URI with a code for these claims.
     async fn send_callback(
         &self,
         state: &str,
@@ -193,7 +193,7 @@ async fn token_must_match_request() {
     let (params, browser_cookie) = fixture.start_oidc_login().await;
     let mut claims = fixture.claims();
     claims["nonce"] = json!(params["nonce"]);
-    // A browser that has not asked, another request, and then the same one twice.
+    // Without the cookie, then with it, and then as a replay.
     for (state, cookie, expected) in [
         (&*params["state"], "", 403),
         (&params["state"], &*browser_cookie, 302),

@@ -1,6 +1,5 @@
-//! The applications' pages, from the templates in `node/demo/app`.
-//!
-//! Promises: every value is escaped. Does not: fetch anything.
+//! Renders the pages of the sample applications from the templates in `node/demo/app`. All values
+//! are escaped.
 
 use axum::response::{Html, IntoResponse, Response};
 use http::StatusCode;
@@ -23,7 +22,7 @@ impl AppPages {
     /// Parses the templates.
     ///
     /// # Errors
-    /// When a built-in template is wrong, which the tests rule out.
+    /// Fails if a built-in template is invalid, which the tests rule out.
     pub(super) fn new() -> anyhow::Result<Self> {
         let mut environment = Environment::new();
         for (name, text) in [
@@ -42,7 +41,6 @@ impl AppPages {
         Ok(Self(environment))
     }
 
-    /// The page of somebody who is signed in.
     pub(super) fn cas_home(
         &self,
         app: &AppIdentity,
@@ -57,7 +55,6 @@ impl AppPages {
         )
     }
 
-    /// The page of somebody who has shown a second factor.
     pub(super) fn mfa_page(&self, app: &AppIdentity, session: &CasSession) -> Response {
         let greeting = display_name(&session.attributes, &session.user);
         self.render(
@@ -67,7 +64,6 @@ impl AppPages {
         )
     }
 
-    /// The page of somebody who is signed in by SAML.
     pub(super) fn saml_home(
         &self,
         app: &AppIdentity,
@@ -82,7 +78,6 @@ impl AppPages {
         )
     }
 
-    /// The page of somebody who is signed in by OpenID Connect.
     pub(super) fn oidc_home(
         &self,
         app: &AppIdentity,
@@ -96,7 +91,7 @@ impl AppPages {
         )
     }
 
-    /// The page after signing out by SAML or OpenID Connect.
+    /// Renders the page that follows a SAML or OIDC logout.
     pub(super) fn logged_out(
         &self,
         app: &AppIdentity,
@@ -115,7 +110,6 @@ impl AppPages {
         )
     }
 
-    /// The page of somebody who is not let in.
     pub(super) fn login_error(
         &self,
         app: &AppIdentity,
@@ -164,7 +158,7 @@ impl AppPages {
     }
 }
 
-/// What a person is called: by name if Castor releases it.
+/// Returns `displayName` if it was released, and otherwise the user name.
 fn display_name<'a>(attributes: &'a [(String, Vec<String>)], user: &'a str) -> &'a str {
     let name = attributes.iter().find(|(name, _)| name == "displayName");
     name.and_then(|(_, values)| values.first())

@@ -1,12 +1,13 @@
-//! The application that signs people in by SAML 2, as a service provider.
+//! The sample SAML 2 service provider.
 //!
-//! | path | what it takes |
+//! | path | purpose |
 //! |---|---|
-//! | `/acs` | the response to a request for a sign-in, in a form |
-//! | `/slo` | requests to sign out, and answers to its own, in the query |
+//! | `/acs` | the assertion consumer service (HTTP-POST) |
+//! | `/slo` | logout requests and responses (HTTP-Redirect) |
 //!
-//! Promises: a message counts only if Castor signed it for this application, and as the answer to an open request.
-//! Does not: keep Castor's metadata. It asks anew for each message, so a changed key counts at once.
+//! A message is accepted only if Castor signed it for this SP, and a response only if it belongs to
+//! a pending request. The IdP metadata is fetched for each message, so a key rotation applies
+//! immediately.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -36,19 +37,19 @@ use super::client::AppLoginError;
 use super::{DemoApp, redirect, url};
 use castor_web::paths::{LOGOUT, SAML_METADATA};
 
-/// The name by which Castor knows the application. Its definition has it, too.
+/// Must match the service definition.
 const ENTITY_ID: &str = "urn:example:castor-demo:laboratory";
 const METADATA_TEMPLATE: &str = include_str!("../../app/metadata.xml");
 const METADATA_TIMEOUT: Duration = Duration::from_secs(12);
-/// Most requests that wait for their answer; the oldest goes first.
+/// Beyond this number, the oldest request is dropped.
 const MAX_PENDING_REQUESTS: usize = 1_000;
-/// How old a request to sign out may be.
+/// The maximum age of a logout message.
 const MAX_MESSAGE_AGE: SignedDuration = SignedDuration::from_mins(5);
 
-/// The key that the application signs with, made once and kept.
+/// Loads or creates the SP's signing key.
 ///
 /// # Errors
-/// When its files cannot be written or used.
+/// Fails if its files cannot be written or parsed.
 pub(in super::super) fn credential(web_ca: &WebCa) -> anyhow::Result<SamlCredential> {
     let files = web_ca.load_or_issue("laboratory", &["127.0.0.1"])?;
     let read = |path: &std::path::Path| {
@@ -59,14 +60,14 @@ pub(in super::super) fn credential(web_ca: &WebCa) -> anyhow::Result<SamlCredent
     SamlCredential::from_pem(&key, &certificate).with_context(|| files.key.display().to_string())
 }
 
-/// The metadata of the application on `port`.
+/// Returns the metadata of the SP on `port`.
 pub(in super::super) fn metadata(port: u16, credential: &SamlCredential) -> String {
     METADATA_TEMPLATE
         .replace("ADDRESS", &url(port))
         .replace("CERTIFICATE", &credential.certificate().to_base64())
 }
 
-/// What is known of a person who came in.
+/// The session of a logged-in user.
 #[derive(Clone, Serialize)]
 pub(super) struct SamlSession {
     pub(super) user: String,
@@ -80,10 +81,9 @@ pub(super) struct SamlSession {
     session_index: Option<String>,
 }
 
-/// The application, as a partner of the identity provider.
 pub(super) struct SamlApp {
     app: DemoApp<SamlSession>,
-    /// Ids of the requests that have no answer yet.
+    /// The ids of the requests that await a response.
     pending_requests: Mutex<VecDeque<String>>,
 }
 
@@ -115,7 +115,7 @@ impl SamlApp {
         self.app.setup.clock.timestamp()
     }
 
-    /// What Castor says about itself, over verified HTTPS.
+    /// Fetches Castor's metadata over verified HTTPS.
     async fn fetch_idp_metadata(&self) -> Result<RemoteIdp, AppLoginError> {
         let url = format!("{}{SAML_METADATA}", self.app.setup.public_url);
         let response = self.app.setup.client.get(&url, METADATA_TIMEOUT).await;
@@ -135,7 +135,6 @@ impl SamlApp {
             .ok_or_else(|| AppLoginError::Unavailable(format!("{url} names no identity provider")))
     }
 
-    /// The header of a message to `destination`.
     fn new_header(&self, destination: &str) -> MessageHeader {
         let id = self.app.setup.rng.bytes::<20>();
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -147,7 +146,6 @@ impl SamlApp {
         }
     }
 
-    /// Remembers that a request waits for its answer.
     fn track_request(&self, header: &MessageHeader) {
         let mut pending = self
             .pending_requests
@@ -159,7 +157,7 @@ impl SamlApp {
         pending.push_back(header.id.clone());
     }
 
-    /// Whether a request waits for its answer, which it does not any more.
+    /// Removes a pending request, and returns whether it existed.
     fn take_request(&self, id: &str) -> bool {
         let mut pending = self
             .pending_requests
@@ -225,7 +223,7 @@ impl SamlApp {
         )
     }
 
-    /// The person in a response to a request for a sign-in.
+    /// Validates the response to an `AuthnRequest`, and builds the session.
     async fn validate_response(&self, response: &str) -> Result<SamlSession, AppLoginError> {
         let message = binding::post::decode(SamlMessageKind::Response, response, None)
             .map_err(invalid_message)?;
@@ -259,7 +257,7 @@ impl SamlApp {
         })
     }
 
-    /// Takes a message about the end of a session, from either side.
+    /// Handles a `LogoutRequest` or a `LogoutResponse`.
     async fn handle_logout_message(&self, query: &str) -> Result<Response, AppLoginError> {
         let received = binding::redirect::decode(query).map_err(invalid_message)?;
         let provider = self.fetch_idp_metadata().await?;
@@ -314,7 +312,7 @@ impl SamlApp {
         )
     }
 
-    /// Whether a message about the end of a session is from Castor, for this address and recent.
+    /// Checks the issuer, the destination and the age of a logout message.
     fn check_logout_header(
         &self,
         provider: &RemoteIdp,

@@ -1,4 +1,4 @@
-//! The SAML application, before a front door whose messages the test writes.
+//! Tests the sample SP against a mock IdP whose messages the test builds.
 
 use std::time::Duration;
 
@@ -23,7 +23,6 @@ const IDP_ENTITY_ID: &str = "https://sso.example.org/idp";
 const SSO_URL: &str = "https://sso.example.org/sso";
 const SLO_URL: &str = "https://sso.example.org/slo";
 
-/// What the front door says about itself.
 pub(super) fn idp_metadata(provider: &SamlCredential) -> String {
     let endpoint = |location: &str| SamlEndpoint {
         binding: REDIRECT.to_owned(),
@@ -41,7 +40,7 @@ pub(super) fn idp_metadata(provider: &SamlCredential) -> String {
 }
 
 impl Fixture {
-    /// The message that the application sends to `place` by redirect. It must be signed.
+    /// Decodes the SP's redirect to `endpoint`, and verifies its signature.
     fn decode_redirect(&self, headers: &HeaderMap, endpoint: &str) -> Element {
         let location = location(headers);
         let (target, query) = location.split_once('?').unwrap();
@@ -62,7 +61,7 @@ impl Fixture {
         }
     }
 
-    /// Posts the answer to `request`, as a browser does.
+    /// Posts a response to `request`, as a browser does.
     async fn post_response(&self, request: &str) -> BufferedResponse {
         let now = self.setup.clock.timestamp();
         let response = AuthnResponse {
@@ -105,7 +104,7 @@ impl Fixture {
         reply.await.unwrap()
     }
 
-    /// Signs in; the id of the request and the cookie.
+    /// Logs in, and returns the request id and the session cookie.
     async fn saml_login(&self) -> (String, String) {
         let (_, headers, _) = self.get(self.saml_port, "/", "").await;
         let request = AuthnRequest::parse(&self.decode_redirect(&headers, SSO_URL)).unwrap();

@@ -1,7 +1,6 @@
-//! The applications' own sessions: a random cookie, and what Castor said at the time.
+//! The in-memory sessions of the sample applications, identified by a random cookie.
 //!
-//! Promises: at most [`MAX_SESSIONS`], the oldest goes first; only a digest of a ticket is kept.
-//! Does not: outlive the process.
+//! Beyond [`MAX_SESSIONS`], the oldest session is dropped. Tickets are stored only as digests.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,14 +10,14 @@ use serde::Serialize;
 
 use castor_util::clock::Rng;
 
-/// Most sessions of one application.
+/// The limit for each application.
 const MAX_SESSIONS: usize = 1_000;
 
-/// What is known of a person who came in.
+/// The session of a user who logged in with CAS.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct CasSession {
     pub(super) user: String,
-    /// The address that the ticket was for.
+    /// The service URL for which the ticket was issued.
     pub(super) service: String,
     /// Masked.
     pub(super) ticket: String,
@@ -46,7 +45,7 @@ pub(super) struct AppSessions<V> {
 
 impl<V: Clone> AppSessions<V> {
     pub(super) fn new(app_name: &str, rng: Rng) -> Self {
-        // Cookies do not know ports: the cookies of all applications are sent to each.
+        // Cookies are not scoped by port, so each application needs its own cookie name.
         Self {
             cookie_name: format!("{app_name}_session"),
             rng,
@@ -58,7 +57,7 @@ impl<V: Clone> AppSessions<V> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a session; the cookie to set.
+    /// Creates a session and returns its `Set-Cookie` value.
     pub(super) fn create(&self, ticket: &str, data: V) -> HeaderValue {
         let bytes = self.rng.bytes::<16>();
         let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -76,7 +75,7 @@ impl<V: Clone> AppSessions<V> {
         HeaderValue::from_str(&cookie).unwrap_or(HeaderValue::from_static(""))
     }
 
-    /// What is known of the person behind this request.
+    /// Returns the session data of a request.
     pub(super) fn find(&self, headers: &HeaderMap) -> Option<V> {
         let id = self.session_id(headers)?;
         self.lock()
@@ -98,12 +97,12 @@ impl<V: Clone> AppSessions<V> {
         self.lock().retain(|session| session.ticket != digest);
     }
 
-    /// Ends the sessions of visitors whom `is_meant` selects.
+    /// Ends the sessions that match `predicate`.
     pub(super) fn remove_if(&self, predicate: impl Fn(&V) -> bool) {
         self.lock().retain(|session| !predicate(&session.data));
     }
 
-    /// The cookie that removes the cookie.
+    /// Returns a `Set-Cookie` value that deletes the session cookie.
     pub(super) fn removal_cookie(&self) -> HeaderValue {
         let cookie = format!(
             "{}=; Path=/; HttpOnly; SameSite=Lax; Max-Age=0",

@@ -1,7 +1,7 @@
-//! Learns which node has which tag in ticket ids, by asking each node for a ticket once.
+//! Finds each node's tag in ticket ids by requesting one ticket from it.
 //!
-//! Promises: signs in as the demo's user through the front door and signs out again.
-//! Does not: matter when it fails; the applications then show tags in place of names.
+//! This logs in as the demo user and logs out again. If it fails, the applications show tags
+//! instead of node names.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,11 @@ use super::super::login::ScriptedBrowser;
 use super::client::issuer_tag;
 use castor_util::percent::encode;
 
-/// Names of the nodes by tag; `nodes` are names and addresses, `service` is asked tickets for.
+/// Maps tags to node names. `nodes` has the name and URL of each node, and tickets are requested
+/// for `service`.
 ///
 /// # Errors
-/// When a step does not go as a browser's would.
+/// Fails if the login or a ticket request fails.
 pub(in super::super) async fn discover(
     client: &DemoClient,
     public_url: &str,

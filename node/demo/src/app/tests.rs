@@ -1,4 +1,4 @@
-//! The applications over real sockets, before a front door that plays a CAS server over TLS.
+//! Tests the sample applications over real sockets, against a mock CAS server with TLS.
 
 use std::sync::Mutex;
 
@@ -19,7 +19,7 @@ pub(super) struct Fixture {
     other_port: u16,
     pub(super) saml_port: u16,
     pub(super) oidc_port: u16,
-    /// What the front door signs SAML messages with.
+    /// The key with which the mock IdP signs SAML messages.
     pub(super) idp_credential: Arc<SamlCredential>,
     validations: Arc<Mutex<Vec<BTreeMap<String, String>>>>,
     _running: Vec<RunningListener>,
@@ -44,7 +44,7 @@ fn free_ports() -> [u16; 4] {
     listeners.map(|listener| listener.local_addr().unwrap().port())
 }
 
-/// A front door that accepts [`TICKET`] once, and two applications before it.
+/// Starts the applications and a mock server that accepts [`TICKET`] once.
 pub(super) async fn start_fixture() -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock::system();
@@ -187,7 +187,7 @@ async fn user_is_redirected_to_login_and_accepted_with_ticket() {
         "a whole ticket is on the page"
     );
 
-    // The session is this application's own.
+    // The session is not valid for the other application.
     let (status, _, _) = fixture.get(fixture.other_port, "/", &cookie).await;
     assert_eq!(status, 302);
 }
