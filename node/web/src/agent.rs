@@ -1,6 +1,7 @@
-//! Names a browser by what it says about itself, so that people recognise theirs.
+//! Derives readable names from a `User-Agent` header, so that users can recognize their browsers.
 
-/// What a browser says, and how people call it. The first that fits counts: most browsers also name those that they resemble.
+/// Pairs of token and display name. The first match wins, because most browsers also include the
+/// tokens of others.
 const BROWSERS: [(&str, &str); 10] = [
     ("Edg", "Edge"),
     ("OPR/", "Opera"),
@@ -23,7 +24,7 @@ const SYSTEMS: [(&str, &str); 7] = [
     ("Linux", "Linux"),
 ];
 
-/// Browser and system, as far as they are known.
+/// Returns the names of the browser and the operating system, if they are recognized.
 pub fn browser_and_system(user_agent: &str) -> (Option<&'static str>, Option<&'static str>) {
     let find = |table: &[(&str, &'static str)]| {
         let mut table = table.iter();

@@ -1,8 +1,9 @@
-//! Style sheets and pictures. They are built in, can be replaced from a folder, and are kept in memory.
+//! Style sheets, scripts and images. They are built in, can be overridden from a folder, and are
+//! kept in memory.
 //!
-//! The URL of an asset contains a digest of its content. A browser may cache the answer for this URL for ever. If the
-//! digest is another one, as happens while nodes with different releases or configurations run together, the present
-//! content is sent and must not be cached for long.
+//! The URL of an asset contains a digest of its content, so browsers may cache it forever. The
+//! digest may not match while nodes run different releases or configurations. The current content
+//! is then sent, but must not be cached for long.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,9 +13,9 @@ use bytes::Bytes;
 use super::theme::ColorPalette;
 use super::{WebError, read_bounded};
 
-/// Largest asset, in bytes.
+/// The maximum size of one asset.
 pub const MAX_ASSET_BYTES: u64 = 1024 * 1024;
-/// Most assets in a folder.
+/// The maximum number of files in the asset folder.
 pub const MAX_ASSETS: usize = 64;
 
 const STYLE: &str = include_str!("../assets/castor.css");
@@ -27,13 +28,13 @@ const CONSOLE: &str = include_str!("../assets/console.css");
 const CONSOLE_SCRIPT: &str = include_str!("../assets/console.js");
 const LOGO: &str = include_str!("../assets/logo.svg");
 const FAVICON: &str = include_str!("../assets/favicon.svg");
-/// The colour in the built-in pictures that is replaced by the configured one.
+/// The color in the built-in images that is replaced with the configured one.
 const PLACEHOLDER_ACCENT: &str = "#1f4e79";
 
 /// One asset.
 #[derive(Debug, Clone)]
 pub struct Asset {
-    /// What it contains.
+    /// The content of the file.
     pub content: Bytes,
     /// Its media type.
     pub media_type: &'static str,
@@ -135,7 +136,7 @@ impl Assets {
         self.by_name.get(name)
     }
 
-    /// The URL of an asset, with its digest.
+    /// Returns the URL of an asset, including its digest.
     pub fn url(&self, name: &str) -> Option<String> {
         let asset = self.by_name.get(name)?;
         Some(format!("{}{name}?v={}", self.base, asset.digest))

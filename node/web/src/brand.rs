@@ -1,6 +1,8 @@
-//! Name, logo, colours and background of the pages: the institution's, and those of each theme in `web.themes`.
+//! The name, logo, colors and background of the pages, for the institution and for each theme in
+//! `web.themes`.
 //!
-//! A theme only selects assets and colours. It adds no inline style, so the content security policy is the same for all.
+//! A theme only selects assets and colors. It adds no inline style, so all themes have the same
+//! content security policy.
 
 use minijinja::{Value, context};
 
@@ -9,22 +11,22 @@ use super::assets::Assets;
 use super::theme::ColorPalette;
 use castor_config::{ThemeConfig, WebConfig};
 
-/// Keeps the text above and below the card readable on any picture.
+/// Keeps the text above and below the card readable on any background image.
 const BACKGROUND_IMAGE_CSS: &str = ".page .brand, .page .foot { padding: .75rem 1rem; border-radius: .875rem; background: var(--card); }\n";
 
-/// What templates need of one theme.
+/// The template values of one theme.
 #[derive(Debug)]
 pub struct Brand {
     /// URL of the logo.
     pub logo: String,
-    /// URL of the style sheet with the colours and the background.
+    /// URL of the style sheet with the colors and the background.
     pub style: String,
     /// The variable `brand` of the templates.
     pub value: Value,
 }
 
 impl Brand {
-    /// Builds the theme of this name, or without a name the institution's, and adds its style sheet to the assets.
+    /// Builds the named theme, or the default one, and adds its style sheet to the assets.
     pub(crate) fn build(
         web: &WebConfig,
         name: Option<&str>,
@@ -41,7 +43,8 @@ impl Brand {
         };
         let logo = overrides.logo.as_deref().or(web.logo.as_deref());
         let logo = url("logo", logo.unwrap_or("logo.svg"))?;
-        // The institution's dark logo and colour do not match a theme that has its own light ones.
+        // The institution's dark logo and color would not match a theme that has its own light
+        // ones.
         let dark_logo = web
             .dark_logo
             .as_deref()
@@ -110,7 +113,7 @@ mod tests {
         PageRenderer::build(&web, "/cas").map_err(|error| error.0)
     }
 
-    /// The login page, and the style sheet of its theme.
+    /// Returns the login page and the style sheet of its theme.
     fn render(renderer: &PageRenderer, theme: Option<&str>) -> (String, String) {
         let page = Page::Login(Box::default());
         let html = renderer.render_themed(&page, &LanguagePreferences::default(), theme);

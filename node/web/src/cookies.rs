@@ -1,10 +1,10 @@
-//! The ticket-granting cookie `TGC`, which contains the ticket id of a session, sealed with the keys of the cluster;
-//! and `CASPRIVACY`, the choice to confirm each further application.
+//! The ticket-granting cookie `TGC`, which holds the sealed ticket id of a session, and
+//! `CASPRIVACY`, the user's choice to confirm each further service.
 //!
-//! Both are always `Secure; HttpOnly`, even behind a local proxy without TLS. The browser drops them when it closes,
-//! unless the session is a remembered one. A value that cannot be opened is ignored. If the cookie is bound to another
-//! address or browser ([`super::pin`]), it can only end its session. A value that is sealed under an older key is
-//! valid, and is marked to be sealed again.
+//! Both are always `Secure; HttpOnly`, even behind a local proxy without TLS. They last until the
+//! browser closes, except for remember-me sessions. A value that cannot be opened is ignored. A
+//! cookie that is pinned to another address or browser ([`super::pin`]) can only end its session. A
+//! value that is sealed with an older key is valid, and is marked for resealing.
 
 use castor_proto::fields::{Fields, KNOWN};
 use castor_proto::seal::aead::{Nonce, SealedValue};
@@ -15,18 +15,19 @@ use http::{HeaderMap, HeaderValue, header};
 
 use castor_config::types::SameSite;
 
-/// Name of the cookie.
+/// The name of the ticket-granting cookie.
 pub const NAME: &str = "TGC";
-/// Name of the cookie with the choice to confirm each further application.
+/// The name of the cookie with the `warn` choice.
 pub const WARN: &str = "CASPRIVACY";
-/// Name of the cookie with the rest of the round that a browser makes after a logout.
+/// The name of the cookie that identifies the redirect chain of a front-channel logout.
 pub const LOGOUT_CHAIN: &str = "CASROUND";
 const SEALING_CONTEXT: &[u8] = b"TGC";
 /// Separates the id of the session from the pin.
 const PIN_SEPARATOR: char = '@';
 /// Separates the fields from the rest.
 const FIELDS_SEPARATOR: char = '~';
-/// Most cookies with this name that are checked. A browser may have several for different paths.
+/// Limits how many cookies with the same name are tried. A browser may have several for different
+/// paths.
 const MAX_CANDIDATES: usize = 8;
 
 /// The content of the cookie in a request.
@@ -45,8 +46,8 @@ pub enum SessionCookie {
         /// Fields of later releases, which are kept when the cookie is sealed again.
         fields: Fields,
     },
-    /// The ticket id in a cookie that is bound to another address or browser. It does not sign in, but it can end the
-    /// session or let a new one replace it.
+    /// A cookie that is pinned to another address or browser. It grants no access, but its session
+    /// can be ended or replaced.
     PinMismatch {
         /// The id. Only the ticket store knows whether the session is alive.
         id: TicketId,
@@ -54,7 +55,7 @@ pub enum SessionCookie {
 }
 
 impl SessionCookie {
-    /// The session in the cookie, even if it is bound to another address or browser. Use it only to end the session.
+    /// Returns the ticket id even if the pin does not match. Use it only to end the session.
     pub fn id_for_logout(&self) -> Option<&TicketId> {
         match self {
             Self::Session { id, .. } | Self::PinMismatch { id } => Some(id),
@@ -77,12 +78,12 @@ pub fn read(headers: &HeaderMap, ring: &KeyRing, pin: Option<&str>) -> SessionCo
     best
 }
 
-/// Whether the person wants to confirm each further application.
+/// Returns whether the user wants to confirm each further service.
 pub fn has_warn_cookie(headers: &HeaderMap) -> bool {
     values(headers, WARN).any(|value| !value.is_empty())
 }
 
-/// The values of all cookies with this name.
+/// Returns the values of all cookies with this name.
 pub fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a str> {
     headers
         .get_all(header::COOKIE)
@@ -131,7 +132,7 @@ pub struct CookieJar {
 }
 
 impl CookieJar {
-    /// Cookies for a path such as `/cas`.
+    /// Creates a jar for a path such as `/cas`.
     pub fn new(path: &str, same_site: SameSite) -> Self {
         let same_site = match same_site {
             SameSite::None => "None",
@@ -144,9 +145,10 @@ impl CookieJar {
         }
     }
 
-    /// The header that sets the cookie. `max_age_s` is for remembered sessions only, and `pin` for bound cookies only.
+    /// Returns the header that sets the session cookie. `max_age_s` is only for remember-me
+    /// sessions.
     ///
-    /// `None` if the id cannot be sealed, which never happens with ids of valid length.
+    /// Returns `None` if the id cannot be sealed, which never happens with ids of valid length.
     pub fn set(
         &self,
         id: &TicketId,
@@ -179,23 +181,24 @@ impl CookieJar {
         Some(value)
     }
 
-    /// The header that removes the cookie.
+    /// Returns the header that removes the session cookie.
     pub fn remove(&self) -> Option<HeaderValue> {
         HeaderValue::try_from(format!("{NAME}=; Max-Age=0{}", self.attributes())).ok()
     }
 
-    /// The header that stores the choice to confirm applications, for as long as the cookie of the session.
+    /// Returns the header that sets the `warn` cookie, which should last as long as the session
+    /// cookie.
     pub fn set_warn(&self, max_age_s: Option<u64>) -> Option<HeaderValue> {
         let age = max_age(max_age_s);
         HeaderValue::try_from(format!("{WARN}=true{age}{}", self.attributes())).ok()
     }
 
-    /// The header that removes that choice.
+    /// Returns the header that removes the `warn` cookie.
     pub fn remove_warn(&self) -> Option<HeaderValue> {
         HeaderValue::try_from(format!("{WARN}=; Max-Age=0{}", self.attributes())).ok()
     }
 
-    /// The header that stores the id of the rest of a round, until the browser closes.
+    /// Returns the header that stores the id of a logout redirect chain until the browser closes.
     pub fn set_logout_chain(&self, id: &TicketId) -> Option<HeaderValue> {
         let mut value = HeaderValue::try_from(format!(
             "{LOGOUT_CHAIN}={}{}",
@@ -207,7 +210,7 @@ impl CookieJar {
         Some(value)
     }
 
-    /// The header that removes it.
+    /// Returns the header that removes the id of the logout redirect chain.
     pub fn remove_logout_chain(&self) -> Option<HeaderValue> {
         HeaderValue::try_from(format!("{LOGOUT_CHAIN}=; Max-Age=0{}", self.attributes())).ok()
     }
@@ -414,8 +417,8 @@ pub(crate) mod tests {
             (session.id_for_logout(), mismatch.id_for_logout()),
             (Some(&id), Some(&id))
         );
-        // In any order, the cookie that is valid here comes first, then one that is bound elsewhere, then a malformed
-        // one.
+        // Regardless of their order, a valid cookie takes precedence over a pin mismatch, and that
+        // over a malformed cookie.
         let set = |pin| {
             cookie_pair(
                 &jar.set(&id, &ring, [3; 24], None, Some(pin), &Fields::default())

@@ -11,13 +11,13 @@ use castor_proto::seal::aead::{Nonce, SealedValue};
 use castor_proto::seal::{KeyPurpose, KeyRing};
 
 const SEALING_CONTEXT: &[u8] = b"execution";
-/// The version for a state without fields. One with fields has another version, and the fields follow the service.
+/// The format without fields. In the other format, the fields follow the service.
 const VERSION: u8 = 1;
 const VERSION_WITH_FIELDS: u8 = 2;
-/// How far the clock of the node that made the form may be ahead, in milliseconds.
+/// How far the clock of the node that rendered the form may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
 
-/// The parameters of the request for the form.
+/// The parameters of the login request that led to the form.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FlowState {
     /// The service URL as received.

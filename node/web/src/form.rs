@@ -15,7 +15,7 @@ pub use castor_util::percent::encode;
 use http_body_util::BodyExt as _;
 use zeroize::Zeroizing;
 
-/// Most parameters in one form.
+/// The maximum number of parameters in one form.
 pub const MAX_FIELDS: usize = 128;
 
 /// Why a form or a parameter cannot be read.
@@ -75,10 +75,11 @@ impl Form {
         Self { decoded, fields }
     }
 
-    /// The value of a parameter. An empty value counts as absent, because browsers send empty fields.
+    /// Returns the value of a parameter. An empty value is treated as absent, because browsers send
+    /// empty fields.
     ///
     /// # Errors
-    /// [`FormError::Repeated`], [`FormError::NotUtf8`].
+    /// Fails if the parameter is repeated or is not UTF-8.
     pub fn single(&self, name: &'static str) -> Result<Option<&str>, FormError> {
         let mut values = self.values(name);
         let first = values.next();
@@ -89,20 +90,20 @@ impl Form {
         Ok(value.transpose()?.filter(|value| !value.is_empty()))
     }
 
-    /// All parameters whose values can be read, in order. A name that is not UTF-8 is empty.
+    /// Returns all parameters with UTF-8 values, in order. A name that is not UTF-8 becomes empty.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields.iter().filter_map(|(name, value)| {
             Some((self.text(name).unwrap_or_default(), self.text(value)?))
         })
     }
 
-    /// Whether a parameter is present, with any value.
+    /// Returns whether a parameter is present, with any value.
     pub fn has(&self, name: &str) -> bool {
         self.values(name).next().is_some()
     }
 
-    /// Whether a parameter is switched on: present, with a value that does not mean no. Apereo CAS reads the parameters
-    /// of a validation in this way.
+    /// Returns whether a parameter has a value other than empty, `false`, `0`, `no` or `off`.
+    /// Apereo CAS reads the parameters of a validation like this.
     pub fn is_truthy(&self, name: &str) -> bool {
         let is_false = |value: &str| {
             let mut words = ["", "false", "0", "no", "off"].iter();
@@ -111,7 +112,7 @@ impl Form {
         self.values(name).any(|value| !value.is_some_and(is_false))
     }
 
-    /// The values of a parameter; `None` for one that is not UTF-8.
+    /// Returns the values of a parameter, with `None` for each that is not UTF-8.
     fn values(&self, name: &str) -> impl Iterator<Item = Option<&str>> {
         let fields = self.fields.iter();
         let matching = fields.filter(move |(key, _)| self.decoded[key.clone()] == *name.as_bytes());
@@ -123,8 +124,8 @@ impl Form {
     }
 }
 
-/// The value of one parameter of a form that cannot be parsed as a whole; `None` if the parameter occurs twice or
-/// cannot be read.
+/// Extracts one parameter, even if the form as a whole is invalid. Returns `None` if it is missing,
+/// empty, repeated or not UTF-8.
 pub fn find_single(bytes: &[u8], name: &str) -> Option<String> {
     let form = Form::parse_first(bytes, MAX_FIELDS);
     let mut values = form.values(name);
@@ -132,7 +133,7 @@ pub fn find_single(bytes: &[u8], name: &str) -> Option<String> {
     values.next().is_none().then(|| value.to_owned())
 }
 
-/// The whole body of a request; `None` if it is too large or incomplete.
+/// Reads the whole body of a request. Returns `None` if it is too large or incomplete.
 pub async fn read_body(mut body: Body, max_bytes: usize) -> Option<Zeroizing<Vec<u8>>> {
     // Reserves the memory in advance, because a vector that grows leaves copies behind.
     let expected = body.size_hint().exact();

@@ -8,27 +8,27 @@ use std::collections::BTreeSet;
 use castor_url::Url;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// What a page needs in addition to the strict minimum.
+/// What a page's content security policy allows beyond the strict default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CspOptions {
-    /// The form leads to a service or an IdP.
+    /// Omits `form-action`, because the form leads to a service or an IdP.
     pub any_form_action: bool,
-    /// URL of a picture on another host, or one that has the picture in it.
+    /// The URL of an image on another host, or a `data:` URL.
     pub image: Option<String>,
-    /// URLs on other hosts that the page loads as pictures: the front-channel logout requests.
+    /// Further URLs that the page loads as images, such as front-channel logout requests.
     pub image_urls: Vec<String>,
-    /// Those that it loads in frames.
+    /// The URLs that the page loads in frames.
     pub frame_urls: Vec<String>,
-    /// Whether the page has a script of Castor's.
+    /// Whether the page loads one of Castor's scripts.
     pub script: bool,
 }
 
-/// Most origins in the policy. With more, the header could be too long for proxies.
+/// With more origins, the header could be too long for proxies.
 const MAX_CSP_ORIGINS: usize = 24;
 
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");
 
-/// The headers of every answer with private content.
+/// The headers of every response with private content.
 const PRIVATE_HEADERS: [(HeaderName, HeaderValue); 5] = [
     (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
     (header::PRAGMA, HeaderValue::from_static("no-cache")),
@@ -68,7 +68,8 @@ pub fn add_page_headers(headers: &mut HeaderMap, csp: &CspOptions, https: bool) 
     add_private_headers(headers, https);
 }
 
-/// Adds the headers for every answer with private content: pages, redirects with a ticket, and answers to validations.
+/// Adds the headers for any response with private content: pages, redirects with a ticket, and
+/// validation responses.
 pub fn add_private_headers(headers: &mut HeaderMap, https: bool) {
     // Reserves space for the other headers as well, so that the map grows only once.
     headers.reserve(12);
@@ -86,7 +87,7 @@ pub fn add_asset_headers(headers: &mut HeaderMap, https: bool) {
         header::X_CONTENT_TYPE_OPTIONS,
         HeaderValue::from_static("nosniff"),
     );
-    // A picture that is opened as a page must not be able to run anything.
+    // An image that is opened as a document must not be able to run scripts.
     headers.insert(
         header::CONTENT_SECURITY_POLICY,
         HeaderValue::from_static("default-src 'none'; style-src 'unsafe-inline'; sandbox"),
@@ -131,19 +132,19 @@ fn add_sources(policy: &mut String, sources: BTreeSet<String>) {
     }
 }
 
-/// Whether a browser can load a URL as a picture in a page.
+/// Returns whether a page can load a URL as an image.
 pub fn is_fetchable(url: &str) -> bool {
     csp_source(url).is_some()
 }
 
-/// The entry that allows a browser to load an http(s) URL: its origin, or only its scheme if a policy cannot contain
-/// the origin, such as an address in brackets or a name outside ASCII.
+/// Returns the source expression for an HTTP(S) URL. That is its origin, or just its scheme if a
+/// policy cannot express the origin, as with an IPv6 address or a non-ASCII name.
 fn csp_source(url: &str) -> Option<String> {
     let scheme = Url::parse_web(url)?.scheme().to_ascii_lowercase();
     Some(origin(url).unwrap_or_else(|| format!("{scheme}:")))
 }
 
-/// Scheme, host and port of an http(s) URL, if a policy can contain them.
+/// Returns the origin of an HTTP(S) URL, if a policy can express it.
 fn origin(url: &str) -> Option<String> {
     let url = Url::parse_web(url)?;
     let (scheme, host) = (url.scheme().to_ascii_lowercase(), url.authority());

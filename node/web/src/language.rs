@@ -1,12 +1,13 @@
-//! Finds the language for an answer: from the parameter `locale`, then from `Accept-Language`.
+//! Negotiates the language of a response from the parameter `locale` and then from
+//! `Accept-Language`.
 //!
-//! There are no errors: if a request names no available language, the answer is in the default language.
+//! Negotiation never fails. If no requested language is available, the default is used.
 
 use std::cmp::Reverse;
 
-/// Longest language tag that is read, in bytes; no tag in use is longer.
+/// No tag in use is longer.
 const MAX_TAG_BYTES: usize = 35;
-/// Most entries of `Accept-Language` that are read; browsers send only a few.
+/// Limits how many entries of `Accept-Language` are read. Browsers send only a few.
 const MAX_RANGES: usize = 32;
 
 /// A language tag such as `de` or `pt-br`: lower case, with hyphens.
@@ -30,25 +31,26 @@ impl LocaleTag {
             .then(|| Self(text.replace('_', "-").to_ascii_lowercase()))
     }
 
-    /// The tag as text.
+    /// Returns the tag as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The tag without its last part: `de` of `de-at`.
+    /// Returns the tag without its last subtag: `de` for `de-at`.
     pub fn parent(&self) -> Option<Self> {
         let (parent, _) = self.0.rsplit_once('-')?;
         Some(Self(parent.to_owned()))
     }
 
-    /// The language alone: `pt` of `pt-br`.
+    /// Returns the primary language: `pt` for `pt-br`.
     pub fn language(&self) -> &str {
         self.0.split('-').next().unwrap_or_default()
     }
 
-    /// Chooses the offer for this tag, else for a more general one, else for another variant of the language.
+    /// Selects the candidate with this tag, or else a more general one, or else another variant of
+    /// the language.
     ///
-    /// In Chinese the script comes first: `zh-HK` prefers `zh-TW` to `zh`.
+    /// For Chinese, the script takes precedence: `zh-HK` prefers `zh-TW` to `zh`.
     pub fn best_match<'a, T>(
         &self,
         candidates: impl IntoIterator<Item = (&'a Self, T)>,
@@ -90,7 +92,7 @@ impl LocaleTag {
     }
 }
 
-/// The languages that a request names.
+/// The languages that a request asks for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LanguagePreferences<'a> {
     /// The parameter `locale`.
@@ -100,7 +102,7 @@ pub struct LanguagePreferences<'a> {
 }
 
 impl LanguagePreferences<'_> {
-    /// The languages, the preferred one first.
+    /// Returns the languages in order of preference.
     pub fn tags(&self) -> Vec<LocaleTag> {
         let header = self.accept_language.unwrap_or_default();
         let mut ranges: Vec<(f32, LocaleTag)> = header
@@ -115,14 +117,15 @@ impl LanguagePreferences<'_> {
     }
 }
 
-/// The language in the parameter `locale` of a query; the first valid one if there are several.
+/// Returns the first valid `locale` parameter of a query.
 pub fn locale_from_query(query: &str) -> Option<LocaleTag> {
     castor_proto::text::split_bytes(query.as_bytes(), b'&')
         .filter_map(|pair| pair.strip_prefix(b"locale="))
         .find_map(|tag| LocaleTag::parse(std::str::from_utf8(tag).ok()?))
 }
 
-/// One entry of `Accept-Language`; `None` if it is excluded, malformed, or `*`, which leads to the default language.
+/// Parses one entry of `Accept-Language`. Returns `None` if it is excluded, malformed, or `*`,
+/// which selects the default.
 fn parse_range(text: &str) -> Option<(f32, LocaleTag)> {
     let mut parts = text.split(';').map(str::trim);
     let tag = LocaleTag::parse(parts.next()?)?;

@@ -1,20 +1,20 @@
 //! Pages, assets, cookies and headers for browsers, and the state of the login form.
 //!
-//! - [`pages`]: the content of the pages; [`templates`]: their layout; [`messages`]: their texts; [`language`]: the
-//!   choice of the language
-//! - [`assets`] and [`theme`]: style sheets and pictures; [`brand`]: which of them a theme uses
-//! - [`paths`]: where the endpoints are; [`routing`]: routes that compile fast
-//! - [`headers`]: security headers of each kind of page
-//! - [`flow`]: the state sealed into the login form; [`cookies`]: the cookies of a session;
-//!   [`pin`]: the address or browser that a cookie is bound to
-//! - [`origin`]: checks that a form comes from Castor's own page; [`proof`]: the same for older browsers;
-//!   [`client_ip`]: finds the client behind the proxies
-//! - `agent`: names browsers so that people recognise them
-//! - [`prefetch`]: recognises requests that a browser makes by itself, such as a prefetch
-//! - [`form`]: parses queries and form bodies; [`multipart`]: forms with files
+//! - [`pages`], [`templates`], [`messages`], [`language`]: content, layout, translations and
+//!   language negotiation
+//! - [`assets`], [`theme`], [`brand`]: style sheets, images, colors and themes
+//! - [`paths`], [`routing`]: endpoint paths, and routes that compile fast
+//! - [`headers`]: security headers
+//! - [`flow`]: the sealed state of the login form
+//! - [`cookies`], [`pin`]: session cookies, and pinning them to an address or browser
+//! - [`origin`], [`proof`]: protection against login CSRF
+//! - [`client_ip`]: the client behind reverse proxies
+//! - `agent`: readable names for user agents
+//! - [`prefetch`]: detection of requests that the user did not initiate
+//! - [`form`], [`multipart`]: parsers for queries and forms
 //!
-//! [`Web`] has the state in force. A reload builds everything again and replaces it in one step, so that a page never
-//! mixes old and new parts.
+//! [`Web`] holds the current state. A reload rebuilds everything and replaces it atomically, so
+//! that a page never mixes old and new parts.
 
 pub mod agent;
 pub mod assets;
@@ -53,39 +53,38 @@ use messages::Messages;
 use templates::Templates;
 use theme::ColorPalette;
 
-/// A template, text or asset that cannot be used; the text names the file.
+/// An unusable template, message file or asset. The message names the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WebError(pub String);
 
-/// Layout and texts of the pages; immutable.
+/// An immutable set of templates, messages and assets from which pages are rendered.
 #[derive(Debug)]
 pub struct PageRenderer {
     /// Name of the institution.
     pub title: String,
     /// Path of the CAS endpoints, such as `/cas`.
     pub prefix: String,
-    /// Texts of the login pages and emails.
+    /// The messages of the login pages and emails.
     pub messages: Messages,
-    /// Texts of the account page.
+    /// The messages of the account page.
     pub account_messages: Messages,
-    /// Style sheets and pictures.
+    /// Style sheets and images.
     pub assets: Assets,
-    /// The institution's name, logo and colours.
+    /// The institution's name, logo and colors.
     pub brand: Brand,
-    /// Those of each theme that a service can select.
+    /// The branding of each theme that a service can select.
     themes: BTreeMap<String, Brand>,
-    /// The page for people who have forgotten their password.
     forgot_password_url: Option<String>,
     /// Templates.
     pub templates: Templates,
 }
 
 impl PageRenderer {
-    /// Builds everything from the configuration and the folders it names. Blocking.
+    /// Loads everything from the configuration and its folders. Blocks on I/O.
     ///
     /// # Errors
-    /// The first template, text or asset that cannot be used; the text names the file.
+    /// Fails at the first unusable template, message file or asset.
     pub fn build(config: &config::WebConfig, prefix: &str) -> Result<Self, WebError> {
         let palette = ColorPalette::from_accent(&config.primary_color.0);
         let mut assets = Assets::load(config.asset_folder.as_deref(), &palette, prefix)?;
@@ -124,32 +123,33 @@ impl PageRenderer {
     }
 }
 
-/// Holds the [`PageRenderer`] in force.
+/// Holds the current [`PageRenderer`].
 #[derive(Debug)]
 pub struct Web {
     renderer: ArcSwap<PageRenderer>,
 }
 
 impl Web {
-    /// Builds the first [`PageRenderer`].
+    /// Builds the initial renderer.
     ///
     /// # Errors
-    /// The same as for [`PageRenderer::build`].
+    /// See [`PageRenderer::build`].
     pub fn new(config: &config::WebConfig, prefix: &str) -> Result<Self, WebError> {
         PageRenderer::build(config, prefix).map(|renderer| Self {
             renderer: ArcSwap::from_pointee(renderer),
         })
     }
 
-    /// The [`PageRenderer`] in force.
+    /// Returns the current renderer.
     pub fn renderer(&self) -> Arc<PageRenderer> {
         self.renderer.load_full()
     }
 
-    /// As [`LiveConfig::validate_change`], and whether the pages can be made with it: a logo must be there on every node. Blocking.
+    /// Validates a setting like [`LiveConfig::validate_change`], and also checks that pages can be
+    /// rendered with it. A logo, for example, must exist on every node. Blocks on I/O.
     ///
     /// # Errors
-    /// Why this node cannot take the value.
+    /// Fails if this node cannot use the value.
     pub fn validate_setting(
         &self,
         live: &LiveConfig,
@@ -159,10 +159,10 @@ impl Web {
         self.validate_setting_with(live, &ClusterSettingChanges::new(), key, value)
     }
 
-    /// The same for one of several changes that are made together.
+    /// Like `validate_setting`, for one of several changes that are applied together.
     ///
     /// # Errors
-    /// Why this node cannot take the value.
+    /// Fails if this node cannot use the value.
     pub fn validate_setting_with(
         &self,
         live: &LiveConfig,
@@ -178,10 +178,10 @@ impl Web {
         Ok(())
     }
 
-    /// Builds a [`PageRenderer`] from `config` and replaces the one in force. Blocking.
+    /// Replaces the renderer with one that is built from `config`. Blocks on I/O.
     ///
     /// # Errors
-    /// The same as for [`PageRenderer::build`]. The previous one then stays in force.
+    /// See [`PageRenderer::build`]. On error, the previous renderer is kept.
     pub fn reload(&self, config: &config::WebConfig) -> Result<(), WebError> {
         let renderer = PageRenderer::build(config, &self.renderer.load().prefix)?;
         self.renderer.store(Arc::new(renderer));

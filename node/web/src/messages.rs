@@ -1,10 +1,12 @@
-//! The texts of the pages, by language.
+//! The translated messages of the pages.
 //!
-//! There are two catalogs: `messages` for the login pages and emails, and `account` for the account page. A file such as
-//! `messages.de.toml` in the template folder replaces single texts of a built-in language. A file for another language
-//! adds it. Texts that it lacks are taken from the more general language (`de` for `de-AT`), otherwise from English.
+//! There are two catalogs: `messages` for the login pages and emails, and `account` for the account
+//! page. A file such as `messages.de.toml` in the template folder overrides individual messages of
+//! a built-in language, or adds a new language. Missing messages fall back to the parent language
+//! (`de` for `de-AT`) and then to English.
 //!
-//! A text that the folder replaces in English also takes precedence over a model translation: it may name the help desk.
+//! A custom English message also overrides the machine translations, because it may contain details
+//! such as the help desk's name.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -16,7 +18,7 @@ use minijinja::value::Serde;
 use super::language::{LanguagePreferences, LocaleTag};
 use super::{WebError, read_bounded};
 
-/// The texts that the account page shares with the console, in English and German.
+/// The messages that the account page shares with the console, in English and German.
 pub const SITE: [&str; 2] = [
     include_str!("../templates/site.en.toml"),
     include_str!("../templates/site.de.toml"),
@@ -51,27 +53,28 @@ const ACCOUNT: MessageCatalog = MessageCatalog {
     ],
 };
 const MAX_FILE_BYTES: u64 = 256 * 1024;
-/// Most languages that a folder may add.
+/// Limits the language files in the template folder.
 const MAX_LANGUAGES: usize = 64;
 
-/// Built-in texts that share one set of keys.
+/// Built-in translations that share one set of keys.
 struct MessageCatalog {
     /// The first part of the names of its files.
     name: &'static str,
     english: &'static str,
     german: &'static str,
-    /// The model-translated languages.
+    /// The machine-translated languages.
     translations: [(&'static str, &'static str); 4],
 }
 
-/// Texts by key.
+/// Messages by key.
 pub type MessageTable = BTreeMap<String, String>;
 
-/// The texts of one language, by key.
+/// The messages of one language.
 #[derive(Clone, Debug)]
 pub struct LocalizedMessages {
     table: MessageTable,
-    /// The same for templates. To make it anew would take longer than the rest of a page.
+    /// The table as a template value. It is cached, because converting it takes longer than
+    /// rendering a page.
     value: Value,
 }
 
@@ -91,13 +94,13 @@ impl Deref for LocalizedMessages {
 }
 
 impl LocalizedMessages {
-    /// The texts for a template.
+    /// Returns the messages as a template value.
     pub fn value(&self) -> Value {
         self.value.clone()
     }
 }
 
-/// The texts of all languages. Each language has every key.
+/// The messages of all languages. Each language has every key.
 #[derive(Debug)]
 pub struct Messages {
     /// For a request that names no available language.
@@ -106,18 +109,18 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Loads the built-in texts of the login pages and emails, and replaces them with those in the folder.
+    /// Loads the messages of the login pages and emails, with the overrides from `folder`.
     ///
     /// # Errors
-    /// A file cannot be read, is not named after a language, or has an unknown key.
+    /// Fails if a file is unreadable, is not named after a language, or has an unknown key.
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
         Self::load_catalog(&PAGES, folder)
     }
 
-    /// The same for the texts of the account page.
+    /// Loads the messages of the account page, with the overrides from `folder`.
     ///
     /// # Errors
-    /// The same as for [`Self::load`].
+    /// See [`Self::load`].
     pub fn load_account(folder: Option<&Path>) -> Result<Self, WebError> {
         Self::load_catalog(&ACCOUNT, folder)
     }
@@ -127,7 +130,8 @@ impl Messages {
             Some(folder) => find_files(folder, catalog.name)?,
             None => BTreeMap::new(),
         };
-        // An institution whose only French is its own `fr-CA` wants that for all French browsers.
+        // A custom variant, such as `fr-CA` without a custom `fr`, replaces the machine translation
+        // for the whole language.
         let superseded = catalog.translations.map(|(name, _)| {
             let mut custom = files.keys().filter(|tag| tag.language() == name);
             custom
@@ -172,10 +176,10 @@ impl Messages {
         Ok(Self::from_tables(english, languages))
     }
 
-    /// Texts that no folder replaces, in English and German.
+    /// Creates an English and German catalog that cannot be overridden.
     ///
     /// # Errors
-    /// A text cannot be parsed.
+    /// Fails if a source cannot be parsed.
     pub fn built_in(english: &str, german: &str) -> Result<Self, WebError> {
         let english = parse(english).map_err(built_in_error)?;
         let german = overlay(&english, parse(german).map_err(built_in_error)?);
@@ -202,29 +206,30 @@ impl Messages {
         true
     }
 
-    /// Chooses the texts for a request.
+    /// Selects the messages for a request.
     pub fn negotiate(&self, preferences: &LanguagePreferences<'_>) -> &LocalizedMessages {
         self.first_available(&preferences.tags())
     }
 
-    /// The texts in the first of these languages that is there.
+    /// Returns the messages of the first available language, or those of the default.
     pub fn first_available(&self, tags: &[LocaleTag]) -> &LocalizedMessages {
         let found = tags.iter().find_map(|tag| tag.best_match(&self.languages));
         found.unwrap_or(&self.default)
     }
 
-    /// The available languages.
+    /// Returns the available languages.
     pub fn languages(&self) -> impl Iterator<Item = &LocaleTag> {
         self.languages.keys()
     }
 }
 
-/// The text of a key.
+/// Returns the message for a key, or the key itself if there is none.
 pub fn text<'a>(texts: &'a MessageTable, key: &'a str) -> &'a str {
     texts.get(key).map_or(key, String::as_str)
 }
 
-/// The text of a key with a number in place of `{number}`. With 1 the text of the key with `_one` counts, if there is one.
+/// Returns a message with `{number}` filled in. For 1, the key with the suffix `_one` is used if it
+/// exists.
 pub fn text_with_count(texts: &MessageTable, key: &str, number: u64) -> String {
     let singular = texts.get(&format!("{key}_one")).filter(|_| number == 1);
     let text = singular.map_or_else(|| text(texts, key), String::as_str);
@@ -233,7 +238,7 @@ pub fn text_with_count(texts: &MessageTable, key: &str, number: u64) -> String {
 
 fn overlay(base: &MessageTable, overrides: MessageTable) -> MessageTable {
     let mut merged = base.clone();
-    // Whoever replaces a text without the one for the number 1 means both.
+    // An override without its own singular form applies to the singular too.
     for key in overrides.keys() {
         merged.remove(&format!("{key}_one"));
     }
@@ -241,7 +246,7 @@ fn overlay(base: &MessageTable, overrides: MessageTable) -> MessageTable {
     merged
 }
 
-/// The texts about the language itself, if its file lacks them.
+/// Returns the default `lang` entry for an added language.
 fn language_defaults(tag: &LocaleTag) -> MessageTable {
     let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
     MessageTable::from([pair("lang", tag.as_str())])
@@ -258,7 +263,7 @@ fn parse(text: &str) -> Result<MessageTable, String> {
     })
 }
 
-/// Reads the texts of a file; `known` has the valid keys.
+/// Reads a message file. Only keys that occur in `defaults` are valid.
 fn read_file(path: &Path, defaults: &MessageTable) -> Result<MessageTable, WebError> {
     let fail = |detail: String| WebError(format!("{}: {detail}", path.display()));
     let text = String::from_utf8(read_bounded(path, MAX_FILE_BYTES)?)
@@ -282,7 +287,7 @@ fn read_file(path: &Path, defaults: &MessageTable) -> Result<MessageTable, WebEr
     Ok(texts)
 }
 
-/// The files of a folder that are named `CATALOG.LANGUAGE.toml`.
+/// Finds the files in `folder` that are named `CATALOG.LANGUAGE.toml`.
 fn find_files(folder: &Path, catalog: &str) -> Result<BTreeMap<LocaleTag, PathBuf>, WebError> {
     let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
     let unreadable = |e: std::io::Error| fail(format!("cannot read the folder: {e}"));

@@ -1,7 +1,8 @@
-//! Reads forms with a file field (`multipart/form-data`, RFC 7578).
+//! Converts forms with file uploads (`multipart/form-data`, RFC 7578) to URL encoding.
 //!
-//! A file becomes a field like all others, so [`form`](super::form) reads the result, and a form can wait for a sign-in
-//! whichever way it came. Does not: keep the names of files, or read forms within forms.
+//! A file becomes an ordinary field, so [`form`](super::form) can parse the result, and both kinds
+//! of form can be held across a login. File names are discarded, and nested multipart bodies are
+//! not supported.
 
 use castor_saml::xml::decode;
 use percent_encoding::percent_encode;
@@ -9,7 +10,7 @@ use zeroize::Zeroizing;
 
 use castor_util::percent::RESERVED;
 
-/// The text that separates the fields, if this is the content type of such a form.
+/// Returns the boundary if this is a multipart content type.
 fn boundary(content_type: &str) -> Option<&str> {
     let (media_type, parameters) = content_type.split_once(';')?;
     if !media_type
@@ -27,13 +28,13 @@ fn find(text: &[u8], needle: &[u8]) -> Option<usize> {
     text.windows(needle.len()).position(|part| part == needle)
 }
 
-/// What stands before a separator and after it.
 fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let index = find(text, separator)?;
     Some((text.get(..index)?, text.get(index + separator.len()..)?))
 }
 
-/// The name in the head of a field. Browsers write a quotation mark within it as `%22`.
+/// Returns the field name from the headers of a part. Browsers encode a quotation mark in it as
+/// `%22`.
 fn field_name(head: &[u8]) -> Option<&str> {
     let head = std::str::from_utf8(head).ok()?;
     let is_disposition = |line: &&str| {
@@ -45,21 +46,23 @@ fn field_name(head: &[u8]) -> Option<&str> {
     parts.find_map(|part| part.strip_prefix("name=\"")?.strip_suffix('"'))
 }
 
-/// The body of a form as `application/x-www-form-urlencoded`, whatever it came as. It ends before the first damaged field.
+/// Converts a multipart body to `application/x-www-form-urlencoded`, dropping malformed parts.
+/// Other bodies are returned unchanged.
 pub fn to_urlencoded(content_type: Option<&str>, body: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     let Some(boundary) = content_type.and_then(boundary) else {
         return body;
     };
     let separator = format!("\r\n--{boundary}");
     let first = separator.trim_start().as_bytes();
-    // Encoding makes a byte three at most, and a vector that grows leaves copies behind.
+    // Encoding at most triples the size. Allocate once, because a growing vector leaves copies
+    // behind.
     let mut encoded = Zeroizing::new(Vec::with_capacity(3 * body.len()));
     let mut rest = split_once(&body, first).map(|(_, rest)| rest);
     while let Some((field, next)) = rest.and_then(|rest| split_once(rest, separator.as_bytes())) {
         if let Some((head, value)) = split_once(field, b"\r\n\r\n")
             && let Some(name) = field_name(head)
         {
-            // A browser sends the bytes of a file as they are. Only XML can tell its encoding.
+            // Browsers upload the raw bytes of a file. Only XML declares its encoding.
             let file = find(head, b"filename=").and_then(|_| decode(value).ok());
             let value = file.as_deref().map_or(value, str::as_bytes);
             for (delimiter, text) in [(&b"&"[..], name.as_bytes()), (&b"="[..], value)] {

@@ -1,37 +1,38 @@
 //! Checks that a login form comes from Castor's own page.
 //!
-//! This prevents login CSRF, in which a page of another site signs the browser in as another user. Browsers name the
-//! origin of a form in `Sec-Fetch-Site`, `Origin` or `Referer`; the first of these headers that is present decides. A
-//! request without any of them is accepted, because it comes from a script: browsers always send one with a form from
-//! another site. `Origin: null` says nothing. Then `Referer` decides, and without it the form is refused.
+//! This prevents login CSRF, in which a page of another site logs the browser in as another user.
+//! Browsers name the origin of a form in `Sec-Fetch-Site`, `Origin` or `Referer`; the first of
+//! these headers that is present decides. A request without any of them is accepted, because it
+//! comes from a script: browsers always send one with a form from another site. With `Origin:
+//! null`, `Referer` decides, and without it the form is refused.
 //!
-//! A proxy may replace the host that the browser requested. If it sends the original in `X-Forwarded-Host`, that host
-//! is accepted as well, even from an untrusted proxy, because no page can add this header to a form. If it does not,
-//! [`super::proof`] helps.
+//! A proxy may replace the host that the browser requested. If it sends the original in
+//! `X-Forwarded-Host`, that host is accepted as well, even from an untrusted proxy, because no page
+//! can add this header to a form. If it does not, [`super::proof`] is the fallback.
 //!
-//! If people come over HTTPS, a page of the same host over HTTP counts as another site, because an attacker in the
-//! network can change it.
+//! If users connect over HTTPS, a page of the same host over HTTP is treated as another site,
+//! because an attacker in the network can change it.
 
 use http::{HeaderMap, header};
 
 use super::client_ip;
 use castor_url::Url;
 
-/// Header in which browsers say whether a form comes from the same site.
+/// The header in which browsers report whether a request is cross-site.
 pub const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
 /// The origin of a form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FormOrigin {
-    /// From Castor's own page, entered by the person, or not from a browser.
+    /// From Castor's own page, initiated by the user, or not from a browser.
     Own,
     /// From another site.
     Foreign,
 }
 
-/// Checks the origin of a form. `public_host` is the configured host that people see over HTTPS. `https` tells whether
-/// this request came over HTTPS, as far as is known. Not every proxy reports this, so a form from another host than the
-/// public one may have come over HTTP.
+/// Checks the origin of a form. `public_host` is the configured host that users reach over HTTPS.
+/// `https` is true if this request is known to have used HTTPS. Not every proxy reports this, so a
+/// form from a host other than the public one may have come over HTTP.
 pub fn check_form(headers: &HeaderMap, public_host: Option<&str>, https: bool) -> FormOrigin {
     if let Some(site) = header_text(headers, SEC_FETCH_SITE) {
         return match site {
@@ -57,17 +58,17 @@ pub fn check_form(headers: &HeaderMap, public_host: Option<&str>, https: bool) -
     }
 }
 
-/// The host that the browser names as the origin of the form.
+/// Returns the host that the browser reports as the origin of the form.
 pub fn claimed_host(headers: &HeaderMap) -> Option<String> {
     Some(scheme_and_host(claimed_origin(headers)?)?.1)
 }
 
-/// Whether the form comes from a page over HTTP, which an attacker in the network can change.
+/// Returns whether the form comes from a page over HTTP, which an attacker in the network can
+/// change.
 pub fn is_insecure(headers: &HeaderMap) -> bool {
     claimed_origin(headers).is_some_and(|claimed| claimed.starts_with("http:"))
 }
 
-/// The origin that the browser names.
 fn claimed_origin(headers: &HeaderMap) -> Option<&str> {
     let origin = header_text(headers, header::ORIGIN.as_str());
     let referer = header_text(headers, header::REFERER.as_str());
@@ -81,7 +82,7 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|v| v.to_str().unwrap_or("?"))
 }
 
-/// The scheme of a URL, and its host and port in lower case; without the port if it is the default one.
+/// Returns the scheme of a URL, and its host in lower case with any non-default port.
 fn scheme_and_host(url: &str) -> Option<(&str, String)> {
     let url = Url::parse_web(url)?;
     let host = strip_default_port(url.scheme(), url.authority()).to_ascii_lowercase();

@@ -1,18 +1,18 @@
-//! Paths of the endpoints, below the prefix. The table of routes assigns their handlers.
+//! The paths of the endpoints, relative to the prefix. The route table assigns their handlers.
 
-/// Signing in.
+/// The login page.
 pub const LOGIN: &str = "/login";
-/// Where the provider with this name sends people back to.
+/// The callback for the named external IdP.
 pub const LOGIN_CALLBACK: &str = "/login/{name}";
-/// Links that begin a sign-in at another provider.
+/// Starts a login at an external IdP.
 pub const CLIENT_REDIRECT: &str = "/clientredirect";
-/// Castor's metadata for a SAML provider, and for the first one.
+/// Castor's SP metadata for the named SAML IdP, or for the first one.
 pub const SP_METADATA: [&str; 2] = ["/sp/{name}/metadata", "/sp/metadata"];
-/// The metadata of these providers.
+/// Castor's copy of the metadata of that IdP.
 pub const SP_PROVIDER_METADATA: [&str; 2] = ["/sp/{name}/idp/metadata", "/sp/idp/metadata"];
-/// Where Duo sends people back to.
+/// The callback for Duo.
 pub const DUO: &str = "/duo";
-/// Signing out.
+/// Logout.
 pub const LOGOUT: &str = "/logout";
 /// CAS 1 validation.
 pub const VALIDATE: &str = "/validate";
@@ -28,48 +28,48 @@ pub const P3_PROXY_VALIDATE: &str = "/p3/proxyValidate";
 pub const PROXY: &str = "/proxy";
 /// SAML 1.1 validation.
 pub const SAML_VALIDATE: &str = "/samlValidate";
-/// Starts a session for a program.
+/// Creates a session for an API client.
 pub const REST_TICKETS: &str = "/v1/tickets";
-/// The session of a program.
+/// The session of an API client.
 pub const REST_TICKET: &str = "/v1/tickets/{id}";
-/// Checks credentials for a program, without a session.
+/// Checks credentials for an API client, without a session.
 pub const REST_USERS: &str = "/v1/users";
 /// Metadata of the SAML 2 identity provider.
 pub const SAML_METADATA: &str = "/idp/metadata";
-/// The same, where a Shibboleth identity provider has it.
+/// The IdP metadata at the path that Shibboleth uses.
 pub const SAML_SHIBBOLETH: &str = "/idp/shibboleth";
-/// Where SAML applications send people whose sign-in has failed there.
+/// The `errorURL` to which SAML SPs send users whom they reject.
 pub const SAML_ERROR: &str = "/idp/error";
-/// Requests for a sign-in in the query.
+/// SSO with the HTTP-Redirect binding.
 pub const SAML_REDIRECT_SSO: &str = "/idp/profile/SAML2/Redirect/SSO";
-/// Requests for a sign-in in a form.
+/// SSO with the HTTP-POST binding.
 pub const SAML_POST_SSO: &str = "/idp/profile/SAML2/POST/SSO";
-/// The same, with the signature beside the message, or in the query.
+/// SSO with the HTTP-POST-SimpleSign binding.
 pub const SAML_SIMPLE_SIGN_SSO: &str = "/idp/profile/SAML2/POST-SimpleSign/SSO";
-/// Requests that a program without a browser brings, with the user name and the password.
+/// SSO with the ECP profile, for API clients that send a user name and password.
 pub const SAML_ECP: &str = "/idp/profile/SAML2/SOAP/ECP";
-/// Links that begin a sign-in at a SAML application.
+/// IdP-initiated SSO.
 pub const SAML_UNSOLICITED: &str = "/idp/profile/SAML2/Unsolicited/SSO";
-/// Logout messages in the query.
+/// Single logout with the HTTP-Redirect binding.
 pub const SAML_REDIRECT_SLO: &str = "/idp/profile/SAML2/Redirect/SLO";
-/// Logout messages in a form.
+/// Single logout with the HTTP-POST binding.
 pub const SAML_POST_SLO: &str = "/idp/profile/SAML2/POST/SLO";
-/// What the OpenID Connect provider can do. The first spelling of each path is in this document; the others stand in the settings
-/// of applications that knew Apereo CAS.
+/// The OpenID Connect discovery document. It advertises the first path of each endpoint; the others
+/// are aliases for clients that were configured for Apereo CAS.
 pub const OIDC_DISCOVERY: [&str; 3] = [
     "/oidc/.well-known/openid-configuration",
     "/oidc/.well-known",
     "/oidc/.well-known/oauth-authorization-server",
 ];
-/// Its public keys.
+/// The provider's public keys.
 pub const OIDC_JWKS: [&str; 1] = ["/oidc/jwks"];
-/// Requests for a sign-in.
+/// The authorization endpoint.
 pub const OIDC_AUTHORIZE: [&str; 3] = [
     "/oidc/oidcAuthorize",
     "/oidc/authorize",
     "/oauth2.0/authorize",
 ];
-/// Tokens for applications.
+/// The token endpoint.
 pub const OIDC_TOKEN: [&str; 6] = [
     "/oidc/oidcAccessToken",
     "/oidc/accessToken",
@@ -78,23 +78,23 @@ pub const OIDC_TOKEN: [&str; 6] = [
     "/oauth2.0/accessToken",
     "/oauth2.0/token",
 ];
-/// What an application learns about a person.
+/// The userinfo endpoint.
 pub const OIDC_USERINFO: [&str; 3] = ["/oidc/oidcProfile", "/oidc/profile", "/oauth2.0/profile"];
-/// Whether a token is good.
+/// Token introspection.
 pub const OIDC_INTROSPECT: [&str; 2] = ["/oidc/introspect", "/oauth2.0/introspect"];
-/// Signs people out.
+/// RP-initiated logout.
 pub const OIDC_LOGOUT: [&str; 2] = ["/oidc/oidcLogout", "/oidc/logout"];
-/// Ends tokens.
+/// Token revocation.
 pub const OIDC_REVOKE: [&str; 2] = ["/oidc/revoke", "/oauth2.0/revoke"];
-/// Where devices without a browser begin.
+/// The device authorization endpoint.
 pub const OIDC_DEVICE_AUTHORIZATION: [&str; 1] = ["/oidc/deviceAuthorization"];
-/// Where people type the code that a device shows.
+/// The page on which users enter the code from a device.
 pub const OIDC_DEVICE: [&str; 2] = ["/oauth2.0/device", "/oidc/device"];
-/// The pages for operators, and everything below.
+/// The root of the operator console.
 pub const CONSOLE: &str = "/console";
-/// Everybody's own page, and everything below.
+/// The root of the account pages.
 pub const ACCOUNT: &str = "/account";
-/// Style sheets and pictures.
+/// Style sheets and images.
 pub const ASSETS: &str = "/assets/{name}";
 
 /// Paths that are accepted in other spellings, because old bookmarks and clients use them. The paths of the REST
@@ -111,8 +111,8 @@ const LENIENT_PATHS: [&str; 9] = [
     SAML_VALIDATE,
 ];
 
-/// The path of an endpoint, or of the `prefix` alone, for a path with an additional slash or with parameters such as
-/// `;jsessionid=…`. Escapes and dot segments are not resolved; such a path is unknown.
+/// Removes extra slashes and path parameters such as `;jsessionid=…`. Returns `None` unless the
+/// result is the prefix or one of the lenient paths. Escapes and dot segments are not resolved.
 pub fn canonicalize(prefix: &str, path: &str) -> Option<String> {
     let segments = path
         .split('/')

@@ -1,7 +1,7 @@
-//! Binds the cookie of a session to the address and the browser that received it, if this is configured.
+//! Optionally pins the session cookie to the address and the browser that received it.
 //!
-//! The cookie contains a digest of them, next to the id of the session. A stolen cookie then does not work elsewhere.
-//! The price is that people have to sign in again when their address or browser changes.
+//! The cookie contains a digest of both next to the session id, so a stolen cookie does not work
+//! elsewhere. In exchange, users have to log in again when their address or browser changes.
 
 use std::net::IpAddr;
 
@@ -10,17 +10,17 @@ use http::{HeaderMap, header};
 /// Length of a pin in bytes, before hexadecimal encoding.
 const PIN_BYTES: usize = 16;
 
-/// What cookies are bound to.
+/// The client properties to which cookies are pinned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CookiePins {
-    /// To the address of the client, without the proxies.
+    /// The address of the client behind any proxies.
     pub address: bool,
-    /// To the header `User-Agent`.
+    /// The `User-Agent` header.
     pub user_agent: bool,
 }
 
 impl CookiePins {
-    /// The pin of a request; `None` if cookies are not bound.
+    /// Computes the pin of a request, or returns `None` if pinning is disabled.
     pub fn compute(self, address: Option<IpAddr>, headers: &HeaderMap) -> Option<String> {
         if self == Self::default() {
             return None;
@@ -41,7 +41,8 @@ impl CookiePins {
     }
 }
 
-/// The stable part of an address: the first 64 bits of IPv6, because hosts change the rest several times a day.
+/// Returns the stable part of an address. For IPv6 that is the first 64 bits, because hosts change
+/// the rest several times a day.
 fn network(address: Option<IpAddr>) -> Vec<u8> {
     match address.map(|address| address.to_canonical()) {
         None => Vec::new(),

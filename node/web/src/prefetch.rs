@@ -1,14 +1,15 @@
-//! Recognises requests that a browser or tool makes by itself.
+//! Detects requests that a browser or tool makes on its own.
 //!
-//! Browsers prefetch pages, and load every URL that a page names as a picture; tools send HEAD to check a link. Such
-//! requests carry the cookies of the person but do not express the person's will.
+//! Browsers prefetch pages and load any URL that a page embeds as an image, and link checkers send
+//! HEAD. Such requests carry the user's cookies but do not reflect the user's intent.
 
 use http::{HeaderMap, Method, header};
 
 /// Headers in which browsers announce a prefetch or a preview, the newest first.
 const PREFETCH_HEADERS: [&str; 4] = ["sec-purpose", "purpose", "x-purpose", "x-moz"];
 
-/// Whether a person opens the address in a window or frame, or a script or program calls it.
+/// Returns whether the request is a navigation in a window or frame, or a call by a script or API
+/// client.
 pub fn is_intentional(method: &Method, headers: &HeaderMap) -> bool {
     if *method == Method::POST {
         return true;
@@ -20,14 +21,14 @@ pub fn is_intentional(method: &Method, headers: &HeaderMap) -> bool {
     *method != Method::HEAD && !is_prefetch && !is_subresource(headers)
 }
 
-/// Whether the answer becomes part of another page, such as a picture.
+/// Returns whether the response is loaded as part of another page, for example as an image.
 fn is_subresource(headers: &HeaderMap) -> bool {
     match header_text(headers, "sec-fetch-dest") {
         Some(destination) => !matches!(
             destination.as_str(),
             "document" | "iframe" | "frame" | "fencedframe" | "empty"
         ),
-        // Older browsers list the types that they accept, and pictures come first.
+        // Older browsers list image types first in `Accept` when they load an image.
         None => {
             let accept = header_text(headers, header::ACCEPT.as_str());
             accept.is_some_and(|accept| accept.trim_start().starts_with("image/"))

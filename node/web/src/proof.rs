@@ -1,28 +1,28 @@
-//! Proves that a form is Castor's own, for older browsers that only name the host of the form, behind a proxy that does
-//! not pass on the requested host.
+//! A cookie that proves the origin of a form. It is needed for older browsers without
+//! `Sec-Fetch-Site`, behind a proxy that does not forward the requested host.
 //!
-//! Such a browser gets a cookie together with the page, which contains a digest of the form. Another site can send a
-//! form to Castor, but it cannot read Castor's form or set a cookie for this host. If two pages are open, the newer one
-//! works. The other is shown again, with a cookie of its own.
+//! Such a browser receives a cookie with a digest of the form. Another site can post a form to
+//! Castor, but it can neither read Castor's form nor set a cookie for this host. If two pages are
+//! open, the newer one works, and the other is displayed again with a new cookie.
 
 use http::{HeaderMap, HeaderValue, header};
 
 use super::{cookies, origin};
 
-/// Browsers accept this prefix only over HTTPS, and only from this very host.
+/// Browsers accept this prefix only over HTTPS, and only from exactly this host.
 const COOKIE_NAME: &str = "__Host-CASFORM";
 /// Length of the digest in the cookie, in characters.
 const DIGEST_CHARS: usize = 32;
 
-/// Whether a browser may need the cookie, because it does not say whether a form comes from the same site. Programs do
-/// not need it, unless their form was `refused`.
+/// Returns whether the client may need the cookie, because it sends no `Sec-Fetch-Site`. A client
+/// other than a browser gets it only after its form was refused.
 pub fn may_need_cookie(headers: &HeaderMap, was_refused: bool) -> bool {
     let agent = headers.get(header::USER_AGENT).map(HeaderValue::as_bytes);
     let is_browser = agent.is_some_and(|agent| agent.starts_with(b"Mozilla/"));
     !headers.contains_key(origin::SEC_FETCH_SITE) && (was_refused || is_browser)
 }
 
-/// The cookie for a page with this value in its hidden field `execution`.
+/// Builds the cookie for a form with this value of `execution`.
 pub fn cookie(execution: &str) -> Option<HeaderValue> {
     let text = format!(
         "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
@@ -31,7 +31,7 @@ pub fn cookie(execution: &str) -> Option<HeaderValue> {
     HeaderValue::try_from(text).ok()
 }
 
-/// Whether the cookies in a request confirm its form.
+/// Returns whether the request has the cookie that matches its form.
 pub fn verify(headers: &HeaderMap, execution: &str) -> bool {
     let digest = digest(execution);
     !headers.contains_key(origin::SEC_FETCH_SITE)

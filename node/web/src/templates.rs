@@ -12,7 +12,7 @@ use super::{WebError, read_bounded};
 
 const MAX_TEMPLATE_BYTES: u64 = 256 * 1024;
 const MAX_TEMPLATES: usize = 64;
-/// Most instructions of one page; the built-in pages need a few hundred.
+/// The instruction limit for one page. The built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
 /// The body of emails, and the only template that is not HTML.
@@ -75,7 +75,7 @@ const BUILT_IN: [(&str, &str); 27] = [
     ("post.html", include_str!("../templates/post.html")),
 ];
 
-/// The templates in force.
+/// The built-in templates and their overrides.
 #[derive(Debug)]
 pub struct Templates {
     active: Environment<'static>,
@@ -118,12 +118,13 @@ impl Templates {
         })
     }
 
-    /// Name and source of the templates that replace those of the account page. Only their syntax is checked.
+    /// Returns the name and source of each custom template for the account page. Only their syntax
+    /// has been checked.
     pub fn account_overrides(&self) -> &[(String, String)] {
         &self.account
     }
 
-    /// Renders a page. If a replaced template fails, the built-in one is used.
+    /// Renders a page. If a custom template fails, falls back to the built-in one.
     pub fn render(&self, name: &str, context: &Value) -> String {
         self.try_render(name, context).unwrap_or_else(|error| {
             // Log reference: files/template | A custom template failed to render, and users got the built-in page | Correct the
@@ -139,10 +140,10 @@ impl Templates {
         })
     }
 
-    /// Renders a page from the template in force.
+    /// Renders a page without the fallback.
     ///
     /// # Errors
-    /// The message of the template engine, with name and line.
+    /// Returns the error of the template engine, with the template name and line.
     pub fn try_render(&self, name: &str, context: &Value) -> Result<String, WebError> {
         self.active
             .get_template(name)
@@ -151,10 +152,11 @@ impl Templates {
     }
 }
 
-/// Templates with Castor's rules: HTML is escaped, undefined names are errors, and a page cannot take for ever.
+/// Creates an environment that escapes HTML, rejects undefined names, and limits the rendering
+/// time.
 ///
 /// # Errors
-/// A template cannot be compiled.
+/// Fails if a template does not compile.
 pub fn environment(
     built_in: &[(&'static str, &'static str)],
 ) -> Result<Environment<'static>, WebError> {
@@ -195,7 +197,7 @@ fn write_escaped(out: &mut impl std::fmt::Write, text: &str) -> std::fmt::Result
     Ok(())
 }
 
-/// A text escaped for content and quoted attributes.
+/// Escapes text for HTML content and quoted attributes.
 pub fn escape_html(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 16);
     let _ = write_escaped(&mut out, text);
@@ -223,7 +225,7 @@ fn read_folder(folder: &Path) -> Result<Vec<(String, String)>, WebError> {
     Ok(templates)
 }
 
-/// An error of a template in one line, with its place.
+/// Formats a template error as one line, including its location.
 pub fn format_error(error: &minijinja::Error) -> String {
     let location = match (error.name(), error.line()) {
         (Some(name), Some(line)) => format!("{name}: line {line}: "),

@@ -1,16 +1,14 @@
-//! The colours of the pages, computed from the configured colour.
+//! Derives the colors of the pages from the configured accent color.
 //!
-//! The configured colour is darkened for a light background and lightened for a dark one, until its contrast is at
-//! least 4.5 to 1 (WCAG AA) both as text and behind text.
+//! The accent is darkened for a light background and lightened for a dark one, until its contrast
+//! is at least 4.5 to 1 (WCAG AA), both as text and behind text.
 
 use std::fmt::Write as _;
 
-/// Lowest contrast of text.
 const MIN_CONTRAST: f64 = 4.5;
 const LIGHT_CARD: Rgb = Rgb(255, 255, 255);
 const DARK_CARD: Rgb = Rgb(29, 33, 40);
 
-/// A colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Rgb(u8, u8, u8);
 
@@ -59,7 +57,7 @@ impl Rgb {
         )
     }
 
-    /// The nearest colour of the same hue that is readable on `ground`, lighter or darker.
+    /// Lightens or darkens the color until it is readable on `background`, keeping its hue.
     fn readable_on(self, background: Self, lighter: bool) -> Self {
         let (hue, saturation, lightness) = self.hsl();
         let end = if lighter { 1.0 } else { 0.0 };
@@ -119,7 +117,7 @@ impl Rgb {
     }
 }
 
-/// Colours made from the configured one.
+/// The accent colors for light and dark mode.
 #[derive(Debug, Clone, Copy)]
 pub struct ColorPalette {
     light: Rgb,
@@ -128,7 +126,8 @@ pub struct ColorPalette {
 }
 
 impl ColorPalette {
-    /// Parses a colour such as `#rrggbb`; anything else becomes the default colour.
+    /// Creates a palette from a color in the form `#rrggbb`. Any other input selects the default
+    /// color.
     pub fn from_accent(accent: &str) -> Self {
         let accent = Rgb::parse(accent).unwrap_or(Rgb(0x1f, 0x4e, 0x79));
         Self {
@@ -138,7 +137,7 @@ impl ColorPalette {
         }
     }
 
-    /// Turns dark mode on or off. `accent` is its colour, if it has one of its own.
+    /// Enables or disables dark mode. `accent` overrides its accent color.
     #[must_use]
     pub fn with_dark_mode(self, has_dark_mode: bool, accent: Option<&str>) -> Self {
         let custom = accent.and_then(Rgb::parse);
@@ -149,7 +148,8 @@ impl ColorPalette {
         }
     }
 
-    /// The value of `color-scheme`. `only` keeps browsers from darkening the page themselves.
+    /// Returns the value of `color-scheme`. `only` keeps browsers from darkening the page
+    /// themselves.
     pub fn color_scheme(&self) -> &'static str {
         match self.has_dark_mode {
             true => "light dark",
@@ -157,12 +157,12 @@ impl ColorPalette {
         }
     }
 
-    /// The colour for a light background, as `#rrggbb`.
+    /// Returns the accent for a light background, as `#rrggbb`.
     pub fn accent(&self) -> String {
         self.light.css()
     }
 
-    /// The style sheet with all colours of the pages.
+    /// Returns the style sheet with all colors of the pages.
     pub fn css(&self) -> String {
         let mut css = String::from("/* Made from web.primary_color. */\n:root {\n");
         let _ = writeln!(css, "  color-scheme: {};", self.color_scheme());

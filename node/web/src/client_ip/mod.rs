@@ -1,8 +1,8 @@
-//! Finds the client behind the proxies: its address, scheme, host and request id.
+//! Finds the client behind reverse proxies: its address, scheme, host and request id.
 //!
-//! Forwarded headers count only if the TCP peer is a trusted proxy. A Unix socket is always trusted. In
-//! `X-Forwarded-For`, the rightmost address that is not a trusted proxy is the client, because the client may have
-//! invented everything to the left of it.
+//! Forwarded headers are used only if the TCP peer is a trusted proxy. A Unix socket is always
+//! trusted. In `X-Forwarded-For`, the client is the rightmost address that is not a trusted proxy,
+//! because anything further left may be forged.
 
 use std::net::IpAddr;
 
@@ -10,9 +10,8 @@ use http::{HeaderMap, HeaderName, header};
 
 use castor_config::Cidr;
 
-/// Most addresses in `X-Forwarded-For` that are checked.
+/// Limits how many entries of `X-Forwarded-For` are examined.
 const MAX_HOPS: usize = 32;
-/// Longest request id that is accepted, in bytes.
 const MAX_REQUEST_ID_BYTES: usize = 128;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -39,7 +38,7 @@ pub struct RemoteClient {
 }
 
 impl RemoteClient {
-    /// The address for the audit record; `-` if it is unknown.
+    /// Returns the address for the audit log, or `-` if it is unknown.
     pub fn address_text(&self) -> String {
         self.address
             .map_or_else(|| "-".to_owned(), |a| a.to_string())
@@ -81,7 +80,7 @@ fn forwarded_for(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Op
     let hops = lines.flat_map(|line| line.to_str().unwrap_or("?").rsplit(','));
     let mut nearest = None;
     for hop in hops.take(MAX_HOPS) {
-        // No trusted proxy writes a malformed address, so the last good one counts.
+        // A trusted proxy never writes a malformed address, so use the last valid one.
         let Some(address) = parse_hop(hop.trim()) else {
             return nearest;
         };
@@ -93,7 +92,7 @@ fn forwarded_for(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Op
     nearest
 }
 
-/// An address, also with a port or in brackets, because some proxies write it so.
+/// Parses an address. Some proxies add a port or brackets.
 fn parse_hop(text: &str) -> Option<IpAddr> {
     let address = text
         .parse()
@@ -107,13 +106,13 @@ fn parse_hop(text: &str) -> Option<IpAddr> {
     Some(address.to_canonical())
 }
 
-/// The last value of a header that may be a list; the nearest proxy wrote it.
+/// Returns the last element of a list header, which the nearest proxy wrote.
 fn last_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let line = headers.get_all(name).iter().next_back()?;
     line.to_str().ok()?.rsplit(',').next().map(str::trim)
 }
 
-/// The value of a header, if there is exactly one.
+/// Returns the value of a header if it occurs exactly once.
 fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?.to_str().ok()?;
@@ -124,7 +123,7 @@ fn is_request_id(text: &str) -> bool {
     (8..=MAX_REQUEST_ID_BYTES).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
-/// The host that the client requested, in lower case, with its port if it has one.
+/// Returns the requested host in lower case, including any port.
 pub fn host(headers: &HeaderMap) -> Option<String> {
     let host = single_value(headers, &header::HOST)?;
     Some(host.to_ascii_lowercase())

@@ -1,4 +1,4 @@
-//! The pages that say what an application learns about a person: one asks whether it may, the other only tells.
+//! The consent page and the attribute release notice.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use minijinja::value::{Serde, Value};
 use super::{ServiceInfo, flow_fields, text_with_service};
 use crate::messages::{self, LocalizedMessages};
 
-/// How many values of one kind are shown at once. People can be in hundreds of groups.
+/// Per attribute. A user can be in hundreds of groups.
 const MAX_VISIBLE_VALUES: usize = 5;
 
-/// What an application learns, and the text that names it. Names are without underscores and hyphens, and in lower case;
-/// directories and SAML have others than OpenID Connect.
+/// Maps message keys to the attribute names of LDAP, SAML and OpenID Connect, in lower case and
+/// without underscores or hyphens.
 const ATTRIBUTE_LABELS: [(&str, &[&str]); 44] = [
     (
         "learns_user_name",
@@ -107,9 +107,9 @@ const ATTRIBUTE_LABELS: [(&str, &[&str]); 44] = [
     ("learns_country", &["c", "co", "schaccountryofresidence"]),
 ];
 
-/// The key of the text that names what an application learns; what has none stands for itself.
+/// Returns the message key of an attribute's label, or the name itself if there is none.
 pub fn attribute_label_key(name: &str) -> &str {
-    // Such as `urn:mace:dir:attribute-def:mail`, or the addresses by which Microsoft names its claims.
+    // Strip prefixes, as in `urn:mace:dir:attribute-def:mail` or Microsoft's claim URLs.
     let last = name.rsplit([':', '/']).next().unwrap_or(name);
     let normalized = last.replace(['_', '-'], "").to_ascii_lowercase();
     let mut labels = ATTRIBUTE_LABELS.iter();
@@ -117,27 +117,27 @@ pub fn attribute_label_key(name: &str) -> &str {
     found.map_or(name, |(key, _)| key)
 }
 
-/// What an application learns, for the question and for the notice.
+/// The content of the consent page and of the notice.
 #[derive(Debug, Clone, Default)]
 pub struct ConsentPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// The application.
+    /// The service that receives the attributes.
     pub service: ServiceInfo,
-    /// Scheme and host of the application.
+    /// The scheme and host of the service.
     pub address: String,
-    /// What it learns, each with its values.
+    /// The attributes to release, with their values.
     pub attributes: Vec<(String, Vec<String>)>,
-    /// Whether it can read this later, too, while the person is away.
+    /// Whether the service can read them again while the user is absent.
     pub offline_access: bool,
-    /// Stands for all this, in letters and digits. It comes back with the answer.
+    /// An alphanumeric digest of the request, which the form sends back.
     pub digest: String,
 }
 
 impl ConsentPage {
-    /// The hidden field that says what the person has seen.
+    /// The name of the hidden field with the digest.
     pub const DIGEST_FIELD: &str = "shown";
 
     pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
@@ -162,7 +162,7 @@ impl ConsentPage {
     }
 }
 
-/// What an application learns, with names and values for people.
+/// Returns the template values for a list of attributes.
 pub(super) fn attribute_rows(
     texts: &LocalizedMessages,
     attributes: &[(String, Vec<String>)],
@@ -179,7 +179,7 @@ pub(super) fn attribute_rows(
             others => others.join(", "),
         }
     };
-    // An application may get the same under several names.
+    // A service may receive the same attribute under several names.
     let mut seen = BTreeSet::new();
     let distinct = attributes
         .iter()
@@ -187,7 +187,7 @@ pub(super) fn attribute_rows(
     distinct.map(row).collect()
 }
 
-/// A value in words.
+/// Translates boolean values.
 fn display_value<'a>(texts: &'a LocalizedMessages, value: &'a str) -> &'a str {
     match value {
         "true" => messages::text(texts, "learns_yes"),

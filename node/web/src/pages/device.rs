@@ -1,4 +1,4 @@
-//! The pages on which people let a device in that shows a code.
+//! The verification pages of the device authorization grant.
 
 use http::StatusCode;
 use minijinja::context;
@@ -8,57 +8,57 @@ use super::consent::attribute_rows;
 use super::{ServiceInfo, flow_fields, format_wait, text_with_service};
 use crate::messages::{self, LocalizedMessages};
 
-/// One of these pages.
+/// A step of the device verification.
 #[derive(Debug, Clone)]
 pub enum DevicePage {
-    /// Asks for the code.
+    /// Prompts for the user code.
     Code {
-        /// What the field has at first.
+        /// The initial value of the field.
         input: String,
-        /// Why the person has to type it again.
+        /// Why the previous code was rejected.
         failure: Option<UserCodeFailure>,
     },
-    /// Asks whether the person has started the device.
+    /// Asks the user to confirm that they started the login on the device.
     Confirm(Box<DeviceConfirmation>),
-    /// The person has answered.
+    /// Displays the result.
     Done {
-        /// Whether the device gets in.
+        /// Whether the user approved the device.
         yes: bool,
     },
 }
 
-/// Names the application, the person and the code.
+/// The content of the confirmation page.
 #[derive(Debug, Clone, Default)]
 pub struct DeviceConfirmation {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// The application on the device.
+    /// The client on the device.
     pub service: ServiceInfo,
     /// The code that the device shows.
     pub code: String,
-    /// The signed-in user.
+    /// The logged-in user.
     pub username: String,
-    /// What it learns, each with its values.
+    /// The attributes to release, with their values.
     pub attributes: Vec<(String, Vec<String>)>,
 }
 
-/// Why a code does not count.
+/// Why a user code was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UserCodeFailure {
-    /// No device shows it now.
+    /// No pending request has this code.
     Unknown,
-    /// Somebody has answered already, or the answer came too late.
+    /// The request was already approved or denied, or has expired.
     Used,
-    /// The answer came from another site.
+    /// The form came from another site.
     Origin,
-    /// Too many were wrong. The number is that of the seconds to wait.
+    /// Too many invalid codes. The user has to wait this many seconds.
     Throttled(u64),
-    /// Nobody can tell at this moment.
+    /// The code cannot be checked at the moment.
     Unavailable,
 }
 
 impl UserCodeFailure {
-    /// The status of the page.
+    /// Returns the HTTP status of the page.
     pub fn status(self) -> StatusCode {
         match self {
             Self::Unknown | Self::Used => StatusCode::BAD_REQUEST,
@@ -83,7 +83,7 @@ impl UserCodeFailure {
 }
 
 impl DevicePage {
-    /// `action` is the address of the forms.
+    /// `action` is the URL to which the forms are posted.
     pub(super) fn context(&self, action: &str, texts: &LocalizedMessages) -> Value {
         let values = match self {
             Self::Code { input, failure } => context! {
@@ -103,7 +103,7 @@ impl DevicePage {
             },
             Self::Done { yes } => context! { step => "answered", yes },
         };
-        // What comes first counts.
+        // The first value of a key takes precedence.
         context! { ..values, ..context! { action, failure => () } }
     }
 }

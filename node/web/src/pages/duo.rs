@@ -1,6 +1,7 @@
-//! The page that leads to Duo, or says why somebody who has nothing but Duo cannot go on.
+//! The page that forwards to Duo, and the error page for users who have no other factor.
 //!
-//! The way to Duo is a page and no redirect, because Chromium lets redirects after a form go only where `form-action` allows it.
+//! Forwarding uses a page rather than a redirect, because Chromium applies `form-action` to
+//! redirects after a form.
 
 use http::StatusCode;
 use minijinja::{Value, context};
@@ -8,42 +9,42 @@ use minijinja::{Value, context};
 use super::flow_fields;
 use crate::messages::{self, LocalizedMessages};
 
-/// A page about Duo.
+/// A page of a Duo login.
 #[derive(Clone)]
 pub enum DuoPage {
-    /// Takes the browser to this address, by itself or by a link.
+    /// Forwards the browser to this URL, automatically or by a link.
     Forward(String),
-    /// Says what went wrong.
+    /// Reports a failure.
     Failed(DuoRetry),
 }
 
-/// Says what went wrong, with a button that tries again.
+/// An error page with a retry button.
 #[derive(Clone)]
 pub struct DuoRetry {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// Value of the hidden field `attempt`: the sign-in that waits.
+    /// The value of the hidden field `attempt`, which identifies the pending login.
     pub attempt: String,
     /// What went wrong.
     pub failure: DuoFailure,
-    /// By which the help desk finds the refusal.
+    /// The id by which the help desk finds the refusal.
     pub reference: String,
     /// Link to the page of the institution about second factors.
     pub help: Option<String>,
 }
 
-/// Why Duo has not confirmed somebody.
+/// Why a Duo login failed. The `Debug` output can appear in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuoFailure {
-    /// Duo or the person said no.
+    /// Duo or the user denied the login.
     Denied,
-    /// Duo does not answer.
+    /// Duo does not respond.
     Down,
-    /// Duo does not take our request, or its answer does not count.
+    /// Duo rejected the request, or its response is invalid.
     Broken,
-    /// The person has no name at Duo.
+    /// The user has no Duo user name.
     Nameless,
 }
 
@@ -57,7 +58,8 @@ impl DuoFailure {
         }
     }
 
-    /// The status of the page. With 502 or 503 a proxy would ask the next node, and count this one as failed.
+    /// Returns the HTTP status of the page. With 502 or 503, a proxy would try the next node and
+    /// mark this one as failed.
     pub fn status(self) -> StatusCode {
         match self {
             Self::Denied => StatusCode::UNAUTHORIZED,
@@ -67,7 +69,7 @@ impl DuoFailure {
     }
 }
 
-/// Without the state of the sign-in.
+/// Omits the state of the login.
 impl std::fmt::Debug for DuoPage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("DuoPage")
@@ -91,7 +93,7 @@ impl DuoPage {
         }
     }
 
-    /// One of each kind, to try a template.
+    /// Returns one page of each kind, for validating templates.
     pub(super) fn samples() -> [Self; 2] {
         let retry = DuoRetry {
             execution: "AAAA_-sample".into(),

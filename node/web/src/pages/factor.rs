@@ -1,4 +1,4 @@
-//! The pages that ask for a second factor, or set one up.
+//! The pages for MFA prompts, enrollment and notices.
 
 use http::StatusCode;
 use minijinja::context;
@@ -12,39 +12,40 @@ use crate::messages::{self, LocalizedMessages};
 pub struct FactorPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// Value of the hidden field `attempt`: the sign-in that waits.
+    /// The value of the hidden field `attempt`, which identifies the pending login.
     pub attempt: String,
-    /// Name of the person.
+    /// The user name.
     pub username: String,
-    /// Name of the application that wants it.
+    /// The name of the service that requires the factor.
     pub service: Option<String>,
-    /// What the page needs for each kind of factor; nothing for those that the person can neither show nor set up.
+    /// The template values for each kind of factor. They are empty if the user can neither verify
+    /// nor enroll it.
     pub views: Vec<(&'static str, FactorView)>,
-    /// Whether the person has recovery codes.
+    /// Whether the user has recovery codes.
     pub recovery: bool,
-    /// Whether the person has a pass for a day.
+    /// Whether the user has a bypass code.
     pub has_bypass_code: bool,
-    /// Whether the person needs the pass of the help desk instead of a code.
+    /// Whether the user has to enter an enrollment code from the help desk.
     pub needs_enrollment_code: bool,
-    /// Whether there is no pass that is good, so that the person has to ask for one.
+    /// Whether that code has expired, so that the user needs a new one.
     pub enrollment_code_expired: bool,
-    /// For how many days the browser can be remembered.
+    /// For how many days the browser can be trusted.
     pub remember_days: Option<u64>,
-    /// Recovery codes for a person who has no factor yet and sets one up.
+    /// Set while the user enrolls a first factor.
     pub setup: Option<NewRecoveryCodes>,
-    /// Whether the person can go on without a factor.
+    /// Whether the user can continue without a factor.
     pub can_skip: bool,
     /// Link to the page of the institution about second factors.
     pub help: Option<String>,
     /// Why the previous attempt was refused.
     pub failure: Option<FactorFailure>,
-    /// The field in which it was typed.
+    /// The field in which the rejected code was entered.
     pub failed_field: FactorField,
 }
 
-/// What a page needs for one kind of factor. It may be secret.
+/// The template values for one kind of factor. They may contain secrets.
 #[derive(Clone)]
 pub struct FactorView(pub Value);
 
@@ -60,7 +61,7 @@ impl std::fmt::Debug for FactorView {
     }
 }
 
-/// Codes for the time when the phone or key is lost.
+/// The plaintext recovery codes that are displayed at enrollment.
 #[derive(Clone)]
 pub struct NewRecoveryCodes(pub Vec<String>);
 
@@ -70,20 +71,20 @@ impl std::fmt::Debug for NewRecoveryCodes {
     }
 }
 
-/// The fields of the page in which people type codes.
+/// The input fields for codes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FactorField {
-    /// A code of an app or token, or the pass for the next factor. Own templates may have only this one.
+    /// A TOTP code or an enrollment code. Custom templates may have only this field.
     #[default]
     Code,
-    /// The pass for a day.
+    /// A bypass code.
     BypassCode,
     /// A recovery code.
     Recovery,
 }
 
 impl FactorField {
-    /// The hidden field that says which it was.
+    /// The name of the hidden field that identifies the input field.
     pub const NAME: &'static str = "typed";
 
     /// Reads the value of the hidden field.
@@ -104,28 +105,28 @@ impl FactorField {
     }
 }
 
-/// Why a second factor was refused.
+/// Why a second factor was rejected. The `Debug` output appears in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FactorFailure {
-    /// The code of an app is wrong, or was used before.
+    /// The TOTP code is incorrect or was already used.
     Wrong,
-    /// The same for a hardware token.
+    /// Like `Wrong`, for a hardware token.
     WrongToken,
-    /// The answer of a security key is wrong.
+    /// The WebAuthn assertion is invalid.
     WrongKey,
-    /// It is no recovery code of the person, or was used before.
+    /// The recovery code is incorrect or was already used.
     WrongRecovery,
-    /// It is no pass of the help desk for the person, or has ended.
+    /// The bypass code or enrollment code is incorrect or has expired.
     WrongPass,
-    /// The clock of the phone is wrong by so many minutes.
+    /// The authenticator's clock is off by this many minutes.
     ClockOff(u64),
-    /// Too many codes were wrong; try again after these seconds.
+    /// Too many failed attempts. The user can retry after this many seconds.
     Throttled(u64),
-    /// Too many codes were wrong for too long.
+    /// Codes are disabled after too many consecutive failures.
     Off,
-    /// No decision was possible.
+    /// The factor cannot be verified at the moment.
     NotNow,
-    /// Duo has not confirmed the person.
+    /// The Duo login failed.
     Duo(DuoFailure),
 }
 
@@ -163,7 +164,7 @@ impl FactorPage {
             )
         });
         let failed = match self.failure {
-            // Nobody has typed that.
+            // These failures do not belong to an input field.
             None | Some(FactorFailure::WrongKey | FactorFailure::Duo(_)) => "",
             Some(_) => self.failed_field.as_str(),
         };
@@ -193,52 +194,52 @@ impl FactorPage {
     }
 }
 
-/// What people should know about their second factor.
+/// A notice about a user's second factors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FactorNotice {
-    /// They have none, and will need one.
+    /// The user has no factor and will soon need one.
     #[serde(rename = "Soon")]
     RequiredSoon {
-        /// In so many whole days.
+        /// The number of whole days until then.
         days: u64,
-        /// Whether they can set it up where they are.
+        /// Whether enrollment is allowed from the current network.
         can_set_up: bool,
     },
-    /// They have used a recovery code.
+    /// The user has logged in with a recovery code.
     #[serde(rename = "Recovered")]
     RecoveryCodeUsed {
-        /// So many are left.
+        /// The number of unused codes.
         left: usize,
     },
-    /// They could sign in with a passkey.
+    /// Offers to enroll a passkey.
     Passkey,
-    /// They need one, and cannot set it up where they are.
+    /// The user needs a factor, but cannot enroll from the current network.
     #[serde(rename = "NotHere")]
     EnrollmentNotAllowed,
-    /// The application wants another kind than they have.
+    /// The service requires a kind of factor that the user does not have.
     OtherKind,
-    /// The factors under their name are those of somebody else.
+    /// The factors under the user's name belong to another account.
     #[serde(rename = "OtherPerson")]
     OtherOwner,
-    /// The application accepts only Duo, which is not set up.
+    /// The service accepts only Duo, which is not configured.
     NoDuo,
 }
 
-/// Says something about the second factor, before the browser goes on or because it cannot.
+/// Displays a notice about second factors, either before the login continues or as a refusal.
 #[derive(Debug, Clone)]
 pub struct FactorNoticePage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// What it says.
+    /// The notice to display.
     pub notice: FactorNotice,
     /// Link to the page of the institution about second factors.
     pub help: Option<String>,
 }
 
 impl FactorNotice {
-    /// The status of the page.
+    /// Returns the HTTP status of the page.
     pub fn status(self) -> StatusCode {
         match self {
             Self::RequiredSoon { .. } | Self::RecoveryCodeUsed { .. } | Self::Passkey => {

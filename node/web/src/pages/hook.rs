@@ -1,4 +1,4 @@
-//! The pages of the login hook. Its texts are plain text.
+//! The pages of the login hook. Text from the hook is never interpreted as HTML.
 
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -11,30 +11,31 @@ use crate::messages::{self, LocalizedMessages};
 pub enum HookPage {
     /// A message or terms.
     Form(InterruptForm),
-    /// Takes the browser to this URL. It is a page, because `form-action` would block a redirect after a form.
+    /// Forwards the browser to this URL. A page is used, because `form-action` would block a
+    /// redirect after a form.
     Forward(String),
     /// The hook denies access.
     Denied {
         /// Its reason; may be empty.
         text: String,
-        /// By which the help desk finds the refusal.
+        /// The id by which the help desk finds the refusal.
         reference: String,
     },
     /// The hook has given no verdict.
     Failed {
-        /// By which the help desk finds the refusal.
+        /// The id by which the help desk finds the refusal.
         reference: String,
     },
 }
 
-/// A text with a button that goes on.
+/// A message with a button to continue.
 #[derive(Clone)]
 pub struct InterruptForm {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// Value of the hidden field `attempt`: the login that waits.
+    /// The value of the hidden field `attempt`, which identifies the pending login.
     pub attempt: String,
     /// Whether the button accepts the text.
     pub is_terms: bool,
@@ -46,7 +47,7 @@ pub struct InterruptForm {
     pub links: Vec<(String, String)>,
 }
 
-/// Without the state of the login.
+/// Omits the state of the login.
 impl std::fmt::Debug for HookPage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("HookPage")
@@ -102,7 +103,7 @@ impl HookPage {
         }
     }
 
-    /// One of each kind, to try a template.
+    /// Returns one page of each kind, for validating templates.
     pub(super) fn samples() -> [Self; 4] {
         let form = InterruptForm {
             execution: "AAAA_-sample".into(),

@@ -1,4 +1,4 @@
-//! The pages before and after signing out.
+//! The pages before and after a logout.
 
 use minijinja::context;
 use minijinja::value::{Serde, Value};
@@ -10,33 +10,33 @@ use crate::language::LanguagePreferences;
 use crate::messages::LocalizedMessages;
 use crate::{PageRenderer, WebError};
 
-/// The page after signing out.
+/// The page after a logout.
 #[derive(Debug, Clone, Default)]
 pub struct LoggedOutPage {
     /// Whether there was a session.
     pub had_session: bool,
     /// Whether some nodes have not confirmed the end of the session yet.
     pub partial: bool,
-    /// Whether every application has confirmed it.
+    /// Whether every service has confirmed the logout.
     pub confirmed: bool,
-    /// Applications that get a front-channel logout request.
+    /// The services that get a front-channel logout request.
     pub services: Vec<FrontChannelService>,
-    /// Names of applications where the browser has been to sign out.
+    /// The names of the services that the browser has visited to log out.
     pub visited: Vec<String>,
     /// Where the browser goes next.
     pub continue_url: Option<String>,
-    /// The session of the person at their provider.
+    /// The user's session at the external IdP.
     pub upstream: Option<ProviderSession>,
 }
 
-/// An application that gets a front-channel logout request.
+/// A service that gets a front-channel logout request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FrontChannelService {
     /// Its name.
     pub name: String,
     /// The URL that the browser loads.
     pub url: String,
-    /// Whether it does so in a frame, and not as a picture.
+    /// Whether the URL is loaded in a frame rather than as an image.
     pub framed: bool,
 }
 
@@ -94,7 +94,6 @@ pub(super) fn validate_templates(
 }
 
 impl PageRenderer {
-    /// For the tests of other modules: a page in English.
     #[cfg(test)]
     pub(crate) fn render_english(&self, page: &Page) -> String {
         self.render(page, &LanguagePreferences::default())

@@ -11,13 +11,13 @@ use crate::{PageRenderer, WebError};
 pub struct MailBody {
     /// The key of the subject among the messages, such as `mail_codes`.
     pub event: String,
-    /// What has happened.
+    /// The description of the event.
     pub opening: String,
     /// Account, time, address and browser.
     pub details: String,
     /// What the user should do.
     pub advice: String,
-    /// Where the user can do it.
+    /// Links to the help and account pages.
     pub links: String,
 }
 
@@ -28,7 +28,7 @@ impl PageRenderer {
         format!("{}\n", body.trim())
     }
 
-    /// Finds a broken template when it is loaded.
+    /// Renders a sample, so that a broken template is detected when it is loaded.
     pub(super) fn validate_mail_template(&self, texts: &LocalizedMessages) -> Result<(), WebError> {
         let sample = || "Sample".to_owned();
         let mail = MailBody {

@@ -1,7 +1,7 @@
-//! The content of each page. The template determines its layout, and [`super::messages`] its texts.
+//! The content of each page. The template determines its layout, and [`super::messages`] its text.
 //!
-//! The hidden fields of the login form are written here and not in the template, because scripts search for them byte
-//! for byte. A template only places them.
+//! The hidden fields of the login form are generated here, because scripts search for them byte for
+//! byte. A template only positions them.
 
 mod consent;
 mod device;
@@ -56,24 +56,24 @@ pub enum LoginFailure {
     Expired,
     /// The form came from another site.
     Origin,
-    /// Too many sign-ins have failed for this user or from this address; both have the same text.
+    /// Too many logins have failed for this user or from this address. Both have the same message.
     Throttled {
-        /// Seconds until sign-ins are accepted again, if no other one fails.
+        /// The time until logins are accepted again, unless another one fails.
         seconds: u64,
     },
-    /// The password is right, but something is wrong with the account.
+    /// The password is correct, but the account cannot be used.
     Account(AccountProblem),
     /// The password was changed, but its source does not accept the new one yet.
     PasswordChanged,
     /// Too many codes of the second factor were wrong.
     Factor,
-    /// The browser has not sent back a cookie that it got a moment ago.
+    /// The browser did not return a cookie that was just set.
     Cookies,
-    /// A passkey has signed nobody in.
+    /// A passkey login failed.
     Passkey(PasskeyFailure),
 }
 
-/// The problem with an account, for a person who has proved that it is theirs.
+/// A problem with an account, which is displayed only to its authenticated owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccountProblem {
     /// The password has expired.
@@ -86,9 +86,9 @@ pub enum AccountProblem {
     Disabled,
     /// Too many wrong passwords.
     Locked,
-    /// The person may not sign in at this time of day.
+    /// The user may not log in at this time of day.
     OutsideHours,
-    /// The person may not sign in from this machine.
+    /// The user may not log in from this machine.
     WorkstationRestricted,
 }
 
@@ -131,7 +131,7 @@ impl LoginFailure {
         }
     }
 
-    /// The status of the page.
+    /// Returns the HTTP status of the page.
     pub fn status(self) -> StatusCode {
         match self {
             Self::Credentials
@@ -139,7 +139,7 @@ impl LoginFailure {
             | Self::PasswordChanged
             | Self::Factor
             | Self::Passkey(_) => StatusCode::UNAUTHORIZED,
-            // The same as for everybody else without a session.
+            // The same status as for any other request without a session.
             Self::Cookies => StatusCode::OK,
             Self::Origin => StatusCode::FORBIDDEN,
             Self::Throttled { .. } => StatusCode::LOCKED,
@@ -152,14 +152,14 @@ impl LoginFailure {
     }
 }
 
-/// Information about the application on the login page.
+/// The details of a service that pages display.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct ServiceInfo {
     /// Its name.
     pub name: String,
-    /// A sentence about it.
+    /// A short description.
     pub description: Option<String>,
-    /// URL of its picture.
+    /// The URL of its logo.
     pub logo: Option<String>,
     /// Link to more information.
     pub information_url: Option<String>,
@@ -172,9 +172,9 @@ pub struct ServiceInfo {
 pub struct LoginPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// The application, if there is one.
+    /// The requested service, if any.
     pub service: Option<ServiceInfo>,
     /// Why the form is shown again.
     pub failure: Option<LoginFailure>,
@@ -182,36 +182,36 @@ pub struct LoginPage {
     pub help: Option<String>,
     /// Initial value of the user name.
     pub username: String,
-    /// The notice for everybody: the language and text of each version.
+    /// The announcement to all users, as pairs of language and text.
     pub notice: Vec<(String, String)>,
-    /// Whether the application requires fresh credentials.
+    /// Whether the service requires fresh credentials.
     pub renew: bool,
-    /// Whether the form has the box `rememberMe`.
+    /// Whether the form has the checkbox `rememberMe`.
     pub remember_me: bool,
-    /// Whether the form has the box `warn`.
+    /// Whether the form has the checkbox `warn`.
     pub warn: bool,
-    /// Whether the box `warn` is ticked at first.
+    /// Whether `warn` is initially checked.
     pub warn_checked: bool,
-    /// Links to other providers.
+    /// Links to external IdPs.
     pub providers: Vec<ProviderLink>,
-    /// Whether there are only these.
+    /// Whether to omit the password form.
     pub without_password: bool,
-    /// What asks for a passkey.
+    /// The passkey prompt, if passkeys are accepted.
     pub passkey: Option<PasskeyPrompt>,
 }
 
-/// Asks before going on to an application.
+/// Asks for confirmation before continuing to a service.
 #[derive(Debug, Clone, Default)]
 pub struct WarnPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// The application.
+    /// The requested service.
     pub service: ServiceInfo,
-    /// Scheme and host of the application.
+    /// The scheme and host of the service.
     pub address: String,
-    /// The signed-in user.
+    /// The logged-in user.
     pub username: String,
     /// Where the user logs in with another account, if the service asks which one to use.
     pub other_account_url: Option<String>,
@@ -220,19 +220,19 @@ pub struct WarnPage {
 /// The kinds of error pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorPageKind {
-    /// The application is not registered.
+    /// The service is not registered.
     UnknownService,
-    /// The person may not use the application.
+    /// The user may not access the service.
     AccessDenied,
     /// An access rule needs an attribute that the session lacks.
     MissingAttribute,
     /// The request is malformed.
     BadRequest,
-    /// Too many sign-ins are running.
+    /// Too many logins are in progress, or a source is unavailable.
     Busy,
     /// The limit on sessions or tickets is reached.
     Full,
-    /// The person has as many sessions as allowed.
+    /// The user has reached the session limit.
     SessionLimit,
     /// The node is not ready.
     NotReady,
@@ -277,50 +277,50 @@ impl ErrorPageKind {
 pub enum Page {
     /// The login form.
     Login(Box<LoginPage>),
-    /// Asks before going on to an application.
+    /// Asks for confirmation before continuing to a service.
     Warn(Box<WarnPage>),
-    /// Asks whether an application may learn something.
+    /// Asks for consent to an attribute release.
     Consent(Box<ConsentPage>),
-    /// Says what an application learns, without a question.
+    /// Lists the released attributes without asking for consent.
     AttributeNotice(Box<ConsentPage>),
-    /// Says that the password expires soon.
+    /// Warns that the password expires soon.
     PasswordExpiring(Box<PasswordExpiryPage>),
     /// Asks for a new password.
     NewPassword(Box<NewPasswordPage>),
     /// Asks for a second factor.
     Factor(Box<FactorPage>),
-    /// Leads to Duo, or says why it cannot.
+    /// Forwards to Duo, or reports a Duo failure.
     Duo(Box<DuoPage>),
     /// An interrupt, a denial or a failure of the login hook.
     Hook(Box<HookPage>),
-    /// Says something about the second factor.
+    /// A notice about the user's second factors.
     FactorNotice(Box<FactorNoticePage>),
-    /// Lets a device in that shows a code.
+    /// The pages of the device authorization grant.
     Device(Box<DevicePage>),
-    /// The person is signed in, and there is no application to go on to.
+    /// Confirms a login without a service.
     LoggedIn {
         /// The user name.
         username: String,
     },
-    /// Shown after signing out.
+    /// Confirms a logout.
     LoggedOut(Box<LoggedOutPage>),
-    /// Asks before signing out, if this is configured.
+    /// Asks for confirmation before a logout.
     ConfirmLogout {
-        /// Address of the form: `logout` with the original query.
+        /// The form action: `logout` with the original query.
         action: String,
     },
-    /// A form that carries the ticket to the application.
+    /// A form that posts the ticket to the service.
     Post {
         /// The service URL.
         action: String,
-        /// Name of the application.
+        /// The name of the service.
         service: String,
         /// Hidden fields.
         fields: Vec<(String, String)>,
     },
-    /// Says why an application has not let somebody in.
+    /// Explains why a service rejected the user.
     ServiceError(Box<ServiceErrorPage>),
-    /// Says why a sign-in at another provider has failed.
+    /// Explains why a login at an external IdP failed.
     Upstream(Box<UpstreamPage>),
     /// An error page.
     Error {
@@ -337,7 +337,8 @@ impl PageRenderer {
         self.render_themed(page, languages, None)
     }
 
-    /// The same in the theme of a service. A name that `web.themes` lacks gives the institution's look.
+    /// Renders a page in the theme of a service. A name that is not in `web.themes` selects the
+    /// default theme.
     pub fn render_themed(
         &self,
         page: &Page,
@@ -356,7 +357,7 @@ impl PageRenderer {
         brand: &Brand,
     ) -> (&'static str, Value) {
         let texts = self.messages.negotiate(languages);
-        // If the person chose the language, links to Castor's other pages keep it.
+        // Links to Castor's other pages keep an explicitly chosen language.
         let local_url = |path: &str| match languages.locale {
             Some(tag) => format!("{}/{path}?locale={}", self.prefix, tag.as_str()),
             None => format!("{}/{path}", self.prefix),
@@ -377,7 +378,7 @@ impl PageRenderer {
                 ("factor_notice.html", context)
             }
             Page::Device(page) => {
-                // The address of the form has no parameters: the code is in the form.
+                // The user code is sent in the form, not in the URL.
                 let action = local_url(
                     OIDC_DEVICE
                         .first()
@@ -413,7 +414,7 @@ impl PageRenderer {
         (name, context! { ..values, ..shared })
     }
 
-    /// The variables that every template has.
+    /// Returns the variables that all templates share.
     fn shared_context(&self, texts: &LocalizedMessages, brand: &Brand) -> Value {
         let asset = |name: &str| self.assets.url(name).unwrap_or_default();
         context! {
@@ -493,7 +494,7 @@ fn login_context(
     }
 }
 
-/// The notice in the first of these languages that it has, or else its first version.
+/// Selects the announcement in the first matching language, or else its first version.
 fn select_notice(
     versions: &[(String, String)],
     languages: [&LocalizedMessages; 2],
@@ -525,7 +526,7 @@ fn warn_context(warn: &WarnPage, stay_url: &str, texts: &LocalizedMessages) -> V
     }
 }
 
-/// A duration, rounded up.
+/// Formats a duration in seconds or minutes, rounding up.
 fn format_wait(seconds: u64, texts: &LocalizedMessages) -> String {
     match seconds {
         0..120 => messages::text_with_count(texts, "wait_seconds", seconds),
@@ -533,7 +534,7 @@ fn format_wait(seconds: u64, texts: &LocalizedMessages) -> String {
     }
 }
 
-/// A text with the name of the application, as HTML that highlights the name.
+/// Returns a message as HTML, with `{service}` replaced by the emphasized name.
 fn text_with_service(texts: &LocalizedMessages, key: &str, service: &str) -> Value {
     let text = messages::text(texts, key);
     let (before, after) = text.split_once("{service}").unwrap_or((text, ""));
@@ -541,7 +542,7 @@ fn text_with_service(texts: &LocalizedMessages, key: &str, service: &str) -> Val
     Value::from_safe_string(format!("{before}<strong>{name}</strong>{after}"))
 }
 
-/// The two hidden fields, exactly as load tests and clients search for them.
+/// Returns the two hidden fields in exactly the form that load tests and clients search for.
 fn flow_fields(execution: &str, event: &'static str) -> String {
     debug_assert!(
         execution

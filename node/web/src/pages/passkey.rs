@@ -7,27 +7,27 @@ use super::{LoginPage, Page};
 use crate::PageRenderer;
 use crate::language::LanguagePreferences;
 
-/// What the page needs to ask for a passkey.
+/// The template values of the passkey prompt.
 #[derive(Debug, Clone, Default)]
 pub struct PasskeyPrompt {
-    /// For the browser: JSON in which no text ends a `script` element.
+    /// The WebAuthn request options, as JSON that is safe to embed in a `script` element.
     pub options: String,
-    /// When and for which nodes the challenge was issued. It comes back with the answer.
+    /// When and for which nodes the challenge was issued. The form sends this back.
     pub challenge_params: String,
     /// Whether the browser offers passkeys in the field for the user name, too.
     pub autofills: bool,
 }
 
-/// Why a passkey has signed nobody in.
+/// Why a passkey login failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PasskeyFailure {
-    /// It is unknown, was removed, or its answer is wrong; all have the same text.
+    /// The key is unknown or was removed, or the assertion is invalid. All have the same message.
     Unknown,
     /// It was registered as a second factor only.
     SecondFactorOnly,
     /// The password is needed.
     PasswordRequired,
-    /// Nobody can decide now.
+    /// The passkey cannot be verified at the moment.
     Unavailable,
 }
 
@@ -61,7 +61,8 @@ pub(super) fn sample(without_password: bool) -> Page {
 }
 
 impl PageRenderer {
-    /// What an institution's own login page lacks for passkeys. It works all the same.
+    /// Returns a warning if a custom login page lacks the passkey prompt. The page still works
+    /// without it.
     pub fn passkey_template_warning(&self) -> Option<&'static str> {
         let languages = LanguagePreferences {
             locale: None,

@@ -6,18 +6,18 @@ use minijinja::value::Value;
 use super::{AccountProblem, flow_fields};
 use crate::messages::{self, LocalizedMessages};
 
-/// Tells a signed-in user that the password expires soon.
+/// Warns a logged-in user that the password expires soon.
 #[derive(Debug, Clone)]
 pub struct PasswordExpiryPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
     /// When it expires.
     pub expiry: PasswordExpiry,
-    /// Whether the person can change it here.
+    /// Whether the user can change the password at Castor.
     pub can_change: bool,
-    /// Link to the page where the person can change it instead.
+    /// A link to an external page for changing the password.
     pub help: Option<String>,
 }
 
@@ -28,7 +28,7 @@ pub enum PasswordExpiry {
     Days(u64),
     /// It has expired, and is accepted this many more times.
     GraceLogins(u64),
-    /// It has expired, and something else stood for it.
+    /// It has expired, but the user logged in by another method.
     Expired,
 }
 
@@ -37,15 +37,15 @@ pub enum PasswordExpiry {
 pub struct NewPasswordPage {
     /// Value of the hidden field `execution`.
     pub execution: String,
-    /// Address of the form: `login` with the original query.
+    /// The form action: `login` with the original query.
     pub action: String,
-    /// Name of the person.
+    /// The user name.
     pub username: String,
-    /// Whether the person ticked `rememberMe` with the old password.
+    /// Whether the user checked `rememberMe` on the login form.
     pub remember_me: bool,
-    /// Whether the person ticked `warn` with the old password.
+    /// Whether the user checked `warn` on the login form.
     pub warn: bool,
-    /// Link to the page where the person can change it instead.
+    /// A link to an external page for changing the password.
     pub help: Option<String>,
     /// Why a new password is needed.
     pub state: Option<AccountProblem>,
@@ -64,7 +64,7 @@ pub enum NewPasswordFailure {
     TooShort,
     /// The new password is too long.
     TooLong,
-    /// The person had this password before.
+    /// The user has had this password before.
     UsedBefore,
     /// The old password was set too recently to be changed.
     TooYoung,
@@ -97,7 +97,7 @@ impl PasswordExpiry {
         let (key, number) = match self {
             Self::Days(0 | 1) => ("expiring_day", 1),
             Self::Days(days) => ("expiring_days", days),
-            // With 0 left, this sign-in was the last one.
+            // With 0 left, this login was the last one.
             Self::GraceLogins(0) => ("expiring_last", 0),
             Self::Expired => ("expiring_over", 0),
             Self::GraceLogins(logins) => ("expiring_times", logins),

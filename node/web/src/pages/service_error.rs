@@ -1,6 +1,7 @@
-//! The page to which a SAML application sends people whom it has not let in: the `errorURL` of the metadata.
+//! The page to which a SAML SP sends users whom it has rejected: the `errorURL` in the metadata.
 //!
-//! *Security*: anybody can write the address of this page. So no text of the address gets here, only what it was recognised as.
+//! *Security*: an attacker can craft the URL of this page. It therefore displays only recognized
+//! values, and never text from the URL.
 
 use minijinja::context;
 use minijinja::value::Value;
@@ -9,20 +10,20 @@ use super::{attribute_label_key, text_with_service};
 use crate::form::encode;
 use crate::messages::{self, LocalizedMessages};
 
-/// What an application misses.
+/// What the SP required but did not get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UnmetRequirement {
-    /// Attributes; these, as far as they are known.
+    /// Attributes, with those names that were recognized.
     Attributes(Vec<&'static str>),
     /// A second factor.
     Factor,
-    /// Another way of signing in.
+    /// Another login method.
     Method,
-    /// A better proof of who the person is.
+    /// A higher level of identity assurance.
     Assurance,
-    /// The right to use it.
+    /// Authorization to use the service.
     Permission,
-    /// It does not say what.
+    /// The SP gave no reason.
     Unknown,
 }
 
@@ -39,24 +40,24 @@ impl UnmetRequirement {
     }
 }
 
-/// Says what an application misses, and whom to ask.
+/// Explains what the SP required, and whom to contact.
 #[derive(Debug, Clone)]
 pub struct ServiceErrorPage {
-    /// What it misses.
+    /// The reason for the rejection.
     pub requirement: UnmetRequirement,
-    /// The name of the application, if Castor knows it.
+    /// The name of the service, if Castor knows it.
     pub service: Option<String>,
-    /// The page about this application.
+    /// The information page of the service.
     pub service_url: Option<String>,
     /// The name of the help desk.
     pub help_name: Option<String>,
-    /// Its mail address, which needs no escapes in a link.
+    /// The email address of the help desk. It must not need escaping in a link.
     pub help_email: Option<String>,
-    /// Its page.
+    /// The web page of the help desk.
     pub help_url: Option<String>,
     /// Help with second factors.
     pub factor_url: Option<String>,
-    /// The id by which the help desk finds what the application has reported.
+    /// The id by which the help desk finds the SP's report.
     pub reference: String,
 }
 

@@ -1,4 +1,4 @@
-//! What pages say about other providers: the ways to sign in, and why one of them has failed.
+//! The page content for external IdPs: login links, error pages and the logout notice.
 
 use minijinja::context;
 use minijinja::value::Value;
@@ -8,48 +8,48 @@ use crate::PageRenderer;
 use crate::language::LanguagePreferences;
 use crate::messages::{self, LocalizedMessages};
 
-/// A link to a provider.
+/// A link to an external IdP on the login page.
 #[derive(Debug, Clone, Default)]
 pub struct ProviderLink {
-    /// What people call the provider.
+    /// The display name of the IdP.
     pub title: String,
-    /// The address that begins the sign-in.
+    /// The URL that starts the login.
     pub url: String,
-    /// URL of its picture.
+    /// The URL of its logo.
     pub logo: Option<String>,
     /// Whether this browser has used it last.
     pub was_used_last: bool,
 }
 
-/// The session at their provider of somebody who has signed out here.
+/// The state of the user's session at the external IdP after a logout at Castor.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 pub struct ProviderSession {
-    /// What people call the provider.
+    /// The display name of the IdP.
     pub title: String,
-    /// The address that signs out there.
+    /// The URL that logs out at the IdP.
     pub url: Option<String>,
-    /// Whether the browser has been there to sign out.
+    /// Whether the browser has already logged out there.
     pub has_ended: bool,
 }
 
-/// Says why a sign-in at a provider has failed, or that a trial is over.
+/// Explains why a login at an external IdP failed, or confirms the end of a test login.
 #[derive(Debug, Clone, Default)]
 pub struct UpstreamPage {
-    /// The word in the keys of its texts, such as `silent`.
+    /// The variable part of the message keys, such as `silent`.
     pub kind: &'static str,
-    /// What people call the provider.
+    /// The display name of the IdP.
     pub provider: String,
-    /// The words of the provider, or the name of the attribute that is missing.
+    /// The IdP's message, or the name of the missing attribute.
     pub detail: Option<String>,
-    /// The name that came.
+    /// The user name that the IdP sent.
     pub user: Option<String>,
-    /// Link to those who can help.
+    /// A link to the support contact.
     pub help: Option<String>,
-    /// The address that begins the same sign-in again.
+    /// The URL that restarts the same login.
     pub retry_url: Option<String>,
-    /// The address that asks the provider for another account.
+    /// The URL that asks the IdP for another account.
     pub other_account_url: Option<String>,
-    /// The address of the page with all ways.
+    /// The URL of the page with all login methods.
     pub selection_url: Option<String>,
     /// The id by which the help desk finds the reason.
     pub reference: Option<String>,
@@ -164,7 +164,8 @@ pub(super) fn samples() -> [Page; 4] {
 }
 
 impl PageRenderer {
-    /// What an institution's own templates lack for other providers, one sentence each. They work all the same.
+    /// Returns a warning for each custom template that lacks its part for external IdPs. The
+    /// templates still work without it.
     pub fn upstream_template_warnings(&self) -> Vec<&'static str> {
         let languages = LanguagePreferences {
             locale: None,

@@ -1,4 +1,4 @@
-//! Renders every page with sample content when templates and texts are loaded.
+//! Validates templates and messages by rendering every page with sample content.
 
 use minijinja::{Value, context};
 
@@ -11,11 +11,11 @@ use super::{
 use crate::language::LanguagePreferences;
 use crate::{PageRenderer, WebError};
 
-/// Renders every page in every language. A broken template is then found when it is loaded, and not when a person opens
-/// the page.
+/// Renders every page in every language, so that a broken template is detected when it is loaded
+/// rather than by a user.
 ///
 /// # Errors
-/// A page that cannot be rendered, or something that a template lacks.
+/// Fails if a page cannot be rendered or lacks a required field.
 pub(crate) fn validate_templates(renderer: &PageRenderer) -> Result<(), WebError> {
     for language in renderer.messages.languages() {
         let languages = LanguagePreferences {
@@ -111,7 +111,6 @@ fn validate_language(
     logout::validate_templates(render)
 }
 
-/// Refuses a page that lacks one of these fields.
 fn require_fields(page: &str, fields: &[String], message: &str) -> Result<(), WebError> {
     match fields.iter().all(|field| page.contains(field)) {
         true => Ok(()),
@@ -119,7 +118,7 @@ fn require_fields(page: &str, fields: &[String], message: &str) -> Result<(), We
     }
 }
 
-/// Pages that only have to render without an error.
+/// Returns the pages that only have to render without an error.
 pub(super) fn sample_pages() -> Vec<Page> {
     let mut pages = vec![
         Page::Login(Box::default()),
