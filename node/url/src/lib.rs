@@ -1,11 +1,12 @@
-//! The parts of an absolute URL.
+//! Splits an absolute URL without normalizing it.
 //!
-//! CAS, SAML and OAuth clients compare URLs byte by byte, so [`Url`] borrows its parts from the text and changes none.
-//! Where the browser's view matters, [`Url::origin`] asks the `url` crate, which implements the WHATWG standard.
+//! CAS, SAML and OAuth clients compare URLs byte by byte, so [`Url`] borrows its parts from the
+//! text unchanged. Where the browser's view matters, [`Url::origin`] uses the `url` crate, which
+//! implements the WHATWG standard.
 
 use std::fmt;
 
-/// A URL of the form `scheme://authority…`. The authority ends where a browser ends it, also at a backslash.
+/// A URL of the form `scheme://authority…`. As in browsers, a backslash also ends the authority.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Url<'a> {
     text: &'a str,
@@ -14,7 +15,7 @@ pub struct Url<'a> {
     rest: &'a str,
 }
 
-/// Without user information, path and query, which may hold secrets.
+/// Omits user info, path and query, which may hold secrets.
 impl fmt::Debug for Url<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Url({})", self.root())
@@ -39,44 +40,44 @@ impl<'a> Url<'a> {
         })
     }
 
-    /// The same for an `http` or `https` URL with a host.
+    /// Like `parse`, but accepts only `http` and `https` URLs with an authority.
     pub fn parse_web(text: &'a str) -> Option<Self> {
         let url = Self::parse(text)?;
         ((url.has_scheme("https") || url.has_scheme("http")) && !url.authority.is_empty())
             .then_some(url)
     }
 
-    /// The scheme as written.
+    /// Returns the scheme as written.
     pub fn scheme(&self) -> &'a str {
         self.scheme
     }
 
-    /// Whether it has this scheme, in any case.
+    /// Compares the scheme, ignoring case.
     pub fn has_scheme(&self, scheme: &str) -> bool {
         self.scheme.eq_ignore_ascii_case(scheme)
     }
 
-    /// User information, host and port.
+    /// Returns the user info, host and port.
     pub fn authority(&self) -> &'a str {
         self.authority
     }
 
-    /// What precedes the last `@` of the authority.
+    /// Returns the part of the authority before the last `@`.
     pub fn user_info(&self) -> Option<&'a str> {
         Some(self.authority.rsplit_once('@')?.0)
     }
 
-    /// The authority without user information.
+    /// Returns the authority without user info.
     pub fn host_and_port(&self) -> &'a str {
         self.authority.rsplit('@').next().unwrap_or_default()
     }
 
-    /// The host as written. An IPv6 address keeps its brackets.
+    /// Returns the host as written. An IPv6 address keeps its brackets.
     pub fn host(&self) -> &'a str {
         self.split_port().0
     }
 
-    /// The port as written. It may be empty, or not a number.
+    /// Returns the port as written. It may be empty, or not a number.
     pub fn port(&self) -> Option<&'a str> {
         self.split_port().1
     }
@@ -88,28 +89,28 @@ impl<'a> Url<'a> {
         }
     }
 
-    /// The path; it may be empty.
+    /// Returns the path, which may be empty.
     pub fn path(&self) -> &'a str {
         self.rest.split(['?', '#']).next().unwrap_or_default()
     }
 
-    /// Path, query and fragment.
+    /// Returns the path, query and fragment.
     pub fn rest(&self) -> &'a str {
         self.rest
     }
 
-    /// Everything after `://`.
+    /// Returns everything after `://`.
     pub fn without_scheme(&self) -> &'a str {
         self.text.get(self.scheme.len() + 3..).unwrap_or_default()
     }
 
-    /// Scheme, host and port as written. It is safe to log.
+    /// Returns the scheme, host and port as written. The result is safe to log.
     pub fn root(&self) -> String {
         format!("{}://{}", self.scheme, self.host_and_port())
     }
 
-    /// The origin as a browser serializes it: in lower case and ASCII, without the default port. `None` if a browser
-    /// refuses the host or port, or the scheme has no origin.
+    /// Returns the origin as a browser serializes it: lowercase ASCII, without the default port.
+    /// Returns `None` if the host or port is invalid, or the origin is opaque.
     pub fn origin(&self) -> Option<String> {
         let origin = url::Url::parse(&self.root()).ok()?.origin();
         origin.is_tuple().then(|| origin.ascii_serialization())
