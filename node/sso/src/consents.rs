@@ -1,8 +1,9 @@
-//! What people have allowed applications to learn about them, or were told that those learn, whatever protocol they speak.
+//! Stores consent to attribute release, and acknowledged release notices, for all protocols.
 //!
-//! Each person has one sealed document. Promises: an answer counts at every node and after a restart, until the application wants
-//! more; whoever gets the name of somebody else does not get their answers. An answer can be lost when two nodes write at once, or
-//! on one side of a divided cluster. Then the person is asked again.
+//! Each user has one sealed document. A consent applies on every node and survives restarts, until
+//! the service requests more. A user who takes over another user's name does not inherit their
+//! consents. A consent can be lost in a concurrent write or a partition; the user is then prompted
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,79 +20,83 @@ use castor_cluster::documents::{
 use castor_user::{AccountId, User, UserName};
 use castor_util::boxed;
 
-/// What a node tells the others that asks people, and remembers what they say.
+/// The feature that a node advertises if it prompts for consent and stores it.
 pub(crate) const CONSENT_FEATURE: &str = "consent";
-/// The same for a node that tells people what a SAML application learns.
+/// The feature that a node advertises if it shows attribute release notices for SAML SPs.
 pub const NOTICE_FEATURE: &str = "attribute-notice";
-/// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
-/// older release keeps the difference.
+/// Prefixed to the service of a notice, so that no release, including older ones, mistakes a notice
+/// for a consent.
 const NOTICE_PREFIX: &str = "notice:";
 
-/// Most bytes of what one person has allowed, before compression. That is enough for about a hundred applications.
+/// Applies before compression. Enough for about a hundred services.
 const MAX_RECORD_BYTES: usize = 16 << 10;
-/// The best that is still fast for so few bytes.
+/// The best compression, which is still fast on such small input.
 const COMPRESSION_LEVEL: u8 = 9;
-/// How often a change begins anew because another one was faster.
+/// Limits the retries after conflicting writes.
 const MAX_WRITE_ATTEMPTS: usize = 5;
-/// Most revocations that are kept for one user. The oldest are dropped.
+/// Per user. The oldest revocations are dropped.
 const MAX_REVOCATIONS: usize = 32;
 
-/// The author. The real one is in the document, which is sealed.
+/// Recorded as the author of every change, so that the user name appears only in the sealed
+/// content.
 const SYSTEM_AUTHOR: &str = "castor";
 
-/// What an application is about to learn about a person.
+/// The scopes and attributes that are about to be released to a service.
 #[derive(Clone, Debug)]
 pub struct ConsentRequest {
-    /// What the application calls itself, such as a client id; for a notice, what [`strip_notice_prefix`] reads.
+    /// The identifier of the service, such as a client id. For a notice, see
+    /// [`strip_notice_prefix`].
     pub service: String,
-    /// The scopes for which it asks; with `offline_access` if it can read all this again later.
+    /// The requested scopes. Includes `offline_access` if the service can read the attributes again
+    /// later.
     pub scopes: BTreeSet<String>,
     /// The attributes, each with its values.
     pub attributes: Vec<(String, Vec<String>)>,
-    /// Whether the person is asked whatever they have allowed before.
+    /// Whether to prompt even if an earlier consent covers the request.
     pub force_prompt: bool,
 }
 
-/// What a person has allowed one application.
+/// A user's consent for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceConsent {
-    /// What the application calls itself.
+    /// The identifier of the service.
     #[serde(rename = "application")]
     pub service: String,
-    /// The scopes for which it may ask.
+    /// The scopes that the service may request.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scopes: BTreeSet<String>,
-    /// The names of the attributes that it may learn, with whatever values.
+    /// The names of the attributes that may be released, regardless of their values.
     pub attributes: BTreeSet<String>,
-    /// When the person said so, in milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     #[serde(rename = "at")]
     pub granted_at: u64,
 }
 
-/// The document of a person.
+/// All consents of one user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsentRecord {
     /// The user name.
     #[serde(rename = "person")]
     pub user: UserName,
-    /// The id that a source has for the person; empty where the name has to do.
+    /// The user's account id. Empty if the authentication source has none.
     #[serde(default)]
     pub owner: String,
-    /// The latest answer comes last.
+    /// Ordered from oldest to newest.
     #[serde(rename = "allowed")]
     pub consents: Vec<ServiceConsent>,
-    /// The date at which the user last took back the consent for a client. Its earlier tokens stay invalid.
+    /// When the user last revoked the consent for each client. Tokens issued before then stay
+    /// invalid.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, u64>,
 }
 
-/// The application of a notice; `None` for that of a consent.
+/// Returns the service of a notice, or `None` if the identifier belongs to a consent.
 pub fn strip_notice_prefix(service: &str) -> Option<&str> {
     service.strip_prefix(NOTICE_PREFIX)
 }
 
 impl ConsentRequest {
-    /// Something of which the person is told, without a question.
+    /// Creates a notice, which informs the user without asking for consent.
     pub fn notice(service: &str, attributes: Vec<(String, Vec<String>)>) -> Self {
         Self {
             service: format!("{NOTICE_PREFIX}{service}"),
@@ -101,7 +106,7 @@ impl ConsentRequest {
         }
     }
 
-    /// What the person allows by agreeing.
+    /// Returns the consent that results if the user agrees.
     pub fn to_consent(&self, granted_at: u64) -> ServiceConsent {
         let names = self.attributes.iter().map(|(name, _)| name.clone());
         ServiceConsent {
@@ -112,7 +117,7 @@ impl ConsentRequest {
         }
     }
 
-    /// Stands for what the person is asked, so that nobody agrees to more than a page has shown.
+    /// Hashes the request, so that a user cannot consent to more than the page displayed.
     pub fn digest(&self) -> u64 {
         let json = serde_json::to_vec(&self.to_consent(0)).unwrap_or_default();
         let mut digest = [0; 8];
@@ -125,10 +130,10 @@ impl ConsentRequest {
 }
 
 impl ConsentRecord {
-    /// Reads a document.
+    /// Decodes the content of a document.
     ///
     /// # Errors
-    /// Why it has no answers.
+    /// Fails if the content is malformed or too large.
     pub fn decode(content: &str) -> Result<Self, String> {
         let bytes = URL_SAFE_NO_PAD.decode(content);
         let bytes = bytes.map_err(|error| error.to_string())?;
@@ -137,7 +142,8 @@ impl ConsentRecord {
         serde_json::from_slice(&json).map_err(|error| error.to_string())
     }
 
-    /// The document, without the oldest answers if it would be too long; `None` if there is no answer.
+    /// Encodes the record, dropping the oldest consents until it fits. Returns `None` if there is
+    /// nothing to store.
     fn encode(&mut self) -> Option<String> {
         while !(self.consents.is_empty() && self.revoked.is_empty()) {
             let json = serde_json::to_vec(self).ok()?;
@@ -150,17 +156,16 @@ impl ConsentRecord {
         None
     }
 
-    /// Whether these are the answers of the person who has the name now.
+    /// Returns whether the record belongs to the account that currently has the user name.
     fn belongs_to(&self, account: &AccountId) -> bool {
         match account {
             AccountId::Known(id) => self.owner == *id,
             AccountId::NotSupported => self.owner.is_empty(),
-            // People would be asked again and again while a directory is silent.
+            // Otherwise users would be prompted at every login while the directory is unavailable.
             AccountId::Unknown => true,
         }
     }
 
-    /// What an application may learn.
     fn find(&self, service: &str) -> Option<&ServiceConsent> {
         let mut consents = self.consents.iter();
         consents.find(|consent| consent.service == service)
@@ -174,7 +179,8 @@ impl ConsentRecord {
         })
     }
 
-    /// Adds an answer to what the application was allowed before: it may ask for this today, and for that tomorrow.
+    /// Merges a consent with the previous one for the service, which may request different scopes
+    /// at each login.
     fn insert(&mut self, mut consent: ServiceConsent) {
         if let Some(previous) = self.find(&consent.service).cloned() {
             consent.scopes.extend(previous.scopes);
@@ -200,12 +206,12 @@ impl ConsentRecord {
     }
 }
 
-/// Where the answers of a person are. The name itself stays out of the place, which is not sealed.
+/// Returns the id of a user's document. The name is hashed, because ids are not sealed.
 fn document_id(user: &UserName) -> DocumentId {
     derive_document_id("castor 2026 consent v1", user.key().as_bytes())
 }
 
-/// Where they are if a user whose name differs only in case has taken that place.
+/// Returns the id to use if a user whose name differs only in case has taken the usual one.
 fn exact_document_id(user: &UserName) -> DocumentId {
     derive_document_id(
         "castor 2026 consent by exact name v1",
@@ -221,17 +227,17 @@ fn derive_document_id(context: &str, name: &[u8]) -> DocumentId {
     DocumentId::new(CONSENT, format!("{:032x}", u128::from_be_bytes(digest)))
 }
 
-/// The answers of all people; cheap to clone.
+/// The consents of all users. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ConsentStore(Documents);
 
 impl ConsentStore {
-    /// Keeps them in `documents`.
+    /// Creates a store that is backed by `documents`.
     pub fn new(documents: Documents) -> Self {
         Self(documents)
     }
 
-    /// The id of a user's document, and its latest version.
+    /// Returns the id of a user's document and its latest version.
     fn locate(
         &self,
         user: &UserName,
@@ -267,12 +273,13 @@ impl ConsentStore {
         ConsentRecord::decode(&content.unwrap_or_default())
     }
 
-    /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
+    /// Returns the record under this name, whichever account owns it, or `None` if it is missing or
+    /// unreadable.
     pub fn find_by_name(&self, user: &UserName) -> Option<ConsentRecord> {
         self.read(user, &AccountId::Unknown)
     }
 
-    /// When a user last took back the consent for a client.
+    /// Returns when the user last revoked the consent for a client.
     pub fn revoked_at(&self, user: &User, client_id: &str) -> Option<u64> {
         self.read(&user.name, &user.login.account_id)?
             .revoked
@@ -280,15 +287,15 @@ impl ConsentStore {
             .copied()
     }
 
-    /// What a person has allowed.
+    /// Returns the consents of a user.
     pub fn list_for_user(&self, user: &UserName, account: &AccountId) -> Vec<ServiceConsent> {
         let record = self.read(user, account);
         let record = record.filter(|record| record.belongs_to(account));
         record.map(|record| record.consents).unwrap_or_default()
     }
 
-    /// The answers of at most `most` people, from the place behind `after` on, and the last place if there are more. Those that
-    /// cannot be opened are left out.
+    /// Returns up to `limit` records with keys greater than `after`, and the cursor for the next
+    /// page. Skips unreadable records.
     pub fn list_page(&self, after: &str, limit: usize) -> (Vec<ConsentRecord>, Option<String>) {
         let stored = self.0.versions().read();
         let remaining = stored
@@ -306,7 +313,8 @@ impl ConsentStore {
         )
     }
 
-    /// Whether a person has allowed all this. `identify` asks the directory, and only if it matters.
+    /// Returns whether a stored consent covers the request. `identify` queries the directory, and
+    /// is awaited only if needed.
     pub async fn covers(
         &self,
         user: &User,
@@ -322,10 +330,10 @@ impl ConsentStore {
         }
     }
 
-    /// Remembers an answer.
+    /// Stores a consent.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: the person will be asked again.
+    /// Fails if the write is rejected. The user will then be prompted again.
     #[boxed]
     pub async fn grant(
         &self,
@@ -337,10 +345,10 @@ impl ConsentStore {
         self.update(user, account, add).await
     }
 
-    /// Forgets what an application may learn.
+    /// Revokes the consent for a service.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: it still may.
+    /// Fails if the write is rejected. The consent then remains in effect.
     #[boxed]
     pub async fn revoke(
         &self,
@@ -353,10 +361,10 @@ impl ConsentStore {
         self.update(user, account, remove).await
     }
 
-    /// Forgets all answers under a name.
+    /// Deletes all consents that are stored under a user name.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     #[boxed]
     pub async fn delete_all(&self, user: &UserName) -> Result<(), DocumentChangeError> {
         let deletion = DocumentChange {
@@ -473,7 +481,7 @@ mod tests {
             let at = 1_790_000_000_000 + number * 86_400_123;
             record.insert(request(&service, &scopes, &attributes).to_consent(at));
             if number == 9 {
-                // Every node has those of everybody in memory.
+                // Size matters, because every node keeps all records in memory.
                 let size = record.encode().unwrap().len();
                 assert!(size < 500, "{size}");
             }

@@ -1,10 +1,10 @@
-//! Login and logout, for all protocols.
+//! Login and logout, shared by all protocols.
 //!
-//! - [`consents`]: what people have allowed applications to learn
-//! - [`factors`]: second factors
-//! - [`gate`]: decides what a session opens
-//! - [`mail`]: tells people by mail what happens to their second factors
-//! - [`sign_in`]: signing in and out, the same for all protocols
+//! - [`consents`]: user consent to attribute release
+//! - [`factors`]: multi-factor authentication
+//! - [`gate`]: decides which services a session may access
+//! - [`mail`]: email notifications about second factors
+//! - [`sign_in`]: the login and logout flows
 //! - [`slo`]: single logout
 
 pub mod consents;

@@ -1,11 +1,14 @@
-//! The pass for a day: it stands for the factors of somebody whose phone is at home, and removes nothing.
+//! Bypass codes, which replace the second factor for a day, for example when a user has left their
+//! phone at home. The enrolled factors are kept.
 //!
-//! It works often until its end, because a working day has several browsers, restarts and applications, and a pass that works
-//! once would bring the person back to the help desk for each. What keeps it safe instead: it has 80 random bits and never
-//! works without the password, each use is counted and audited, no browser is remembered with it, sessions that began with it
-//! end with it, and it changes no factors. It ends early with all the factors that it stands for, so also with a reset.
+//! A code can be reused until it expires. A working day involves several browsers, restarts and
+//! services, and a single-use code would need a call to the help desk for each. To compensate, a
+//! code has 80 random bits, works only with the password, and each use is counted and audited. It
+//! cannot be used to trust a browser or to change factors, and sessions that began with it expire
+//! with it. It becomes invalid once all the factors that it replaces are removed, as in a reset.
 //!
-//! It is a document of its own, because older releases drop what they do not know from the record of a person.
+//! The code is stored in a separate document, because older releases drop unknown fields from the
+//! user's record.
 
 use castor_documents::DocumentId;
 use castor_factors::SecretText;
@@ -19,51 +22,51 @@ use castor_services::factors::Factor;
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 
-/// How long it works, in milliseconds: the longest shift, with the way home.
+/// Covers the longest shift and the trip home.
 pub const BYPASS_CODE_LIFETIME_MS: u64 = 12 * 3_600_000;
 
-/// The pass of a person. An older release reads this as the record of somebody without factors.
+/// A user's bypass code. Older releases read this document as a record without factors.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct BypassCode {
     #[serde(rename = "person")]
     user: UserName,
-    /// Its keyed hash; `None` if there is only a wish for one.
+    /// The keyed hash of the code. `None` if none has been issued.
     hash: Option<CodeHash>,
-    /// When it ends, in milliseconds since 1970.
+    /// The expiry, in milliseconds since the Unix epoch.
     pub until: u64,
-    /// The ids of the apps and keys that it stands for.
+    /// The TOTP authenticators and security keys that the code replaces.
     #[serde(rename = "stands_for")]
     authenticator_ids: Vec<String>,
-    /// How often it was used.
+    /// How many times the code was used.
     pub uses: u32,
-    /// The operator who gave it.
+    /// The operator who issued the code.
     #[serde(rename = "by")]
     pub issued_by: String,
-    /// An operator wants to give one, and a second one has to confirm it.
+    /// A request for a code that a second operator has to approve.
     #[serde(rename = "wanted", default)]
     pending_approval: Option<PendingMfaApproval>,
 }
 
-/// What became of the wish to give one.
+/// The result of a request to issue a bypass code.
 #[derive(Debug)]
 pub enum BypassCodeOutcome {
-    /// The person has it.
+    /// The code was issued.
     Issued {
-        /// What they type in place of a code. It is shown once.
+        /// The plaintext code, which is displayed only once.
         code: SecretText,
-        /// When it ends, in milliseconds since 1970.
+        /// The expiry, in milliseconds since the Unix epoch.
         until: u64,
-        /// The person, as sessions name them.
+        /// The user name as it appears in sessions.
         user: UserName,
-        /// The operator who asked first, if there had to be two.
+        /// The first operator, if two were required.
         requested_by: Option<String>,
     },
-    /// Nothing has happened: somebody other than this operator has to ask for the same.
+    /// A second operator has to make the same request.
     AwaitingApproval {
-        /// Who asked first.
+        /// The operator who made the first request.
         requested_by: String,
     },
-    /// The person has no factor that it could stand for.
+    /// The user has no factor to bypass.
     NoFactor,
 }
 
@@ -100,7 +103,7 @@ impl BypassCode {
 }
 
 impl MfaManager {
-    /// The pass for a day that a person has now.
+    /// Returns the user's bypass code if it is still valid.
     pub fn active_bypass_code(&self, record: &MfaRecord) -> Option<BypassCode> {
         let (bypass, _) = self
             .read::<BypassCode>(&bypass_code_id(&record.user))
@@ -108,10 +111,11 @@ impl MfaManager {
         bypass.filter(|bypass| bypass.is_valid(record, self.tickets.date_now()))
     }
 
-    /// Gives a person a pass for a day, which ends an earlier one. With `needs_two` the second operator who asks for it does.
+    /// Issues a bypass code, replacing any earlier one. With `needs_approval`, the code is issued
+    /// only when a second operator requests it.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the record is unreadable or the write is rejected.
     #[boxed]
     pub async fn issue_bypass_code(
         &self,
@@ -161,16 +165,16 @@ impl MfaManager {
             .update_document(bypass_code_id(user), operator, empty, issue)
             .await?;
         if matches!(outcome, BypassCodeOutcome::Issued { .. }) {
-            // Whoever forgot the phone may have tried some codes.
+            // The user may have tried some codes before calling the help desk.
             self.throttle.reset_code_failures(user.as_str()).await;
         }
         Ok(outcome)
     }
 
-    /// Ends the pass for a day of a person. Returns whether there was one.
+    /// Revokes a user's bypass code and returns whether there was one.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     #[boxed]
     pub async fn revoke_bypass_code(
         &self,
@@ -190,7 +194,8 @@ impl MfaManager {
         Ok(revoked)
     }
 
-    /// Judges what may be the pass for a day, and counts its use. `None` if it is something else.
+    /// Verifies a bypass code and counts its use. Returns `None` if `input` is not the user's
+    /// bypass code.
     pub(super) async fn verify_bypass_code(
         &self,
         record: &MfaRecord,

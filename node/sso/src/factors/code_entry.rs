@@ -1,4 +1,4 @@
-//! Judges what people type for a second factor, and counts guesses.
+//! Verifies the codes that users enter as a second factor, and counts failed attempts.
 
 use castor_factors::recovery::CodeHash;
 
@@ -11,8 +11,8 @@ use castor_services::factors::Factor;
 use castor_util::boxed;
 
 impl MfaManager {
-    /// Judges a code from an app, or a recovery code. `attempt` is the id of the sign-in: the same request, sent again,
-    /// gets the same answer.
+    /// Verifies a TOTP, recovery, enrollment or bypass code. A retried request with the same
+    /// `attempt_id` gets the same result.
     #[boxed]
     pub async fn verify_code(
         &self,
@@ -30,9 +30,9 @@ impl MfaManager {
         let code = Factor::Totp.names().label;
         let kind = match verification {
             CodeVerification::BypassCode { .. } => BYPASS_CODE,
-            // Whoever has a pass has nothing else.
+            // A user with an enrollment code has no other factor.
             _ if record.enrollment_code.is_some() => ENROLLMENT_CODE,
-            // *Security*: nobody may learn whether a code was right that was not judged.
+            // *Security*: the metric must not reveal whether a throttled code was correct.
             CodeVerification::Throttled(_) => code,
             _ if is_recovery => RECOVERY,
             _ => code,
@@ -88,7 +88,7 @@ impl MfaManager {
                 permit.record_success().await;
                 self.reset_failures(record).await;
             }
-            // It is used up when the factor is registered.
+            // The code is consumed when the factor is enrolled.
             CodeVerification::Pass => {
                 permit.record_success().await;
                 self.reset_failures(record).await;
@@ -100,7 +100,8 @@ impl MfaManager {
                     || self.record_failure(&record.user).await;
                 permit.record_failure().await;
                 if !is_counted {
-                    // *Security*: whoever learns that a code was wrong has made a guess.
+                    // *Security*: reporting the code as invalid would give an attacker an uncounted
+                    // guess.
                     return CodeVerification::NotNow;
                 }
             }

@@ -1,7 +1,7 @@
-//! Counts the wrong codes of a person, whichever sign-ins and nodes they were typed at, until a right one.
+//! Counts a user's consecutive invalid codes across all logins and nodes.
 //!
-//! The count changes often, so it is a document of its own, without secrets. A release that does not know it reads it as a
-//! record without factors.
+//! The count changes often, so it is stored in a separate document without secrets. Older releases
+//! read that document as a record without factors.
 
 use std::convert::Infallible;
 
@@ -14,12 +14,14 @@ use castor_cluster::documents::DocumentChangeError;
 use castor_user::UserName;
 use castor_util::boxed;
 
-/// After so many wrong codes in a row, codes are off until the person shows another factor or the help desk resets them.
+/// After this many consecutive failures, codes are disabled until the user verifies another factor
+/// or the help desk resets them.
 const LOCKOUT_THRESHOLD: u32 = 100;
 
-/// After so many wrong codes in a row the person is told, because somebody may know the password.
+/// After this many consecutive failures the user is warned, because an attacker may know the
+/// password.
 const WARNING_THRESHOLD: u32 = 5;
-/// How long nobody tells the person again, in milliseconds.
+/// The minimum time between warnings to one user.
 const WARNING_INTERVAL_MS: u64 = 3_600_000;
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +29,7 @@ struct FailedAttempts {
     #[serde(rename = "person")]
     user: UserName,
     wrong_codes: u32,
-    /// When the person was told, in milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     #[serde(rename = "told", default)]
     warned_at: u64,
 }
@@ -48,7 +50,7 @@ fn failure_count_id(user: &UserName) -> DocumentId {
 }
 
 impl MfaManager {
-    /// Counts a wrong code. Returns whether that was possible.
+    /// Counts an invalid code. Returns false if the count could not be stored.
     pub(super) async fn record_failure(&self, user: &UserName) -> bool {
         let lock = |record: &mut MfaRecord| {
             record.lockout = LOCKOUT_MARKER;
@@ -65,7 +67,7 @@ impl MfaManager {
         result.is_ok()
     }
 
-    /// Begins to count anew, because the person has shown a factor.
+    /// Resets the count and lifts the lockout after the user has verified a factor.
     #[boxed]
     pub async fn reset_failures(&self, record: &MfaRecord) {
         let user = &record.user;
@@ -87,7 +89,8 @@ impl MfaManager {
         }
     }
 
-    /// Whether a node has to tell the person that somebody guesses codes. The answer is yes once in an hour, at one node.
+    /// Returns whether this node should warn the user about invalid codes. True at most once an
+    /// hour in the whole cluster.
     pub(super) async fn claim_failure_warning(&self, user: &UserName) -> bool {
         let now = self.tickets.date_now();
         let is_due = |attempts: &FailedAttempts| {
@@ -95,7 +98,7 @@ impl MfaManager {
                 && attempts.warned_at.saturating_add(WARNING_INTERVAL_MS) <= now
         };
         let id = failure_count_id(user);
-        // This node has counted the last one itself.
+        // The local copy is recent enough, because this node recorded the last failure.
         if !matches!(self.read::<FailedAttempts>(&id), Ok((Some(attempts), _)) if is_due(&attempts))
         {
             return false;

@@ -1,4 +1,4 @@
-//! Counts who is asked for a second factor, and what becomes of it.
+//! Metrics for MFA prompts, verifications and enrollments.
 
 use prometheus::{IntCounterVec, Opts, Registry};
 
@@ -6,22 +6,22 @@ use super::CodeVerification;
 use castor_cluster::documents::DocumentChangeError;
 use castor_services::factors::Factor;
 
-/// What people show in place of a factor, beside the names of the factors.
+/// Values of the `kind` label, in addition to the names of the factors.
 pub(super) const RECOVERY: &str = "recovery";
 pub(super) const PASSKEY: &str = "passkey";
 pub(super) const ENROLLMENT_CODE: &str = "pass";
 pub(super) const BYPASS_CODE: &str = "day_pass";
 
-/// What a person meets at a sign-in that needs a second factor.
+/// How a login that requires a second factor proceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MfaPromptOutcome {
-    /// The page that asks for it.
+    /// The user is prompted for a factor.
     Prompted,
-    /// Nothing, because the browser is remembered.
+    /// The prompt is skipped, because the browser is trusted.
     TrustedBrowser,
-    /// The page that sets up the first one.
+    /// The user has to enroll a first factor.
     Enrollment,
-    /// A page that says why they cannot go on.
+    /// The user cannot continue, and sees an error page.
     Blocked,
 }
 
@@ -43,20 +43,20 @@ impl MfaPromptOutcome {
     }
 }
 
-/// A step of a sign-in with Duo.
+/// A step of a Duo login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DuoOutcome {
-    /// The browser goes to Duo.
+    /// The browser is redirected to Duo.
     Redirected,
-    /// Duo has confirmed the person.
+    /// Duo authenticated the user.
     Allowed,
-    /// Duo or the person said no.
+    /// Duo or the user denied the login.
     Denied,
-    /// Duo did not answer, and the person was not let in.
+    /// Duo was unavailable, and the login was refused.
     Down,
-    /// Duo did not answer, and the failure mode let the person in.
+    /// Duo was unavailable, and the failure mode allowed the login.
     Bypassed,
-    /// Duo could not be asked, did not take the request, or its answer did not count.
+    /// The request could not be sent or was rejected, or the response was invalid.
     Failed,
 }
 
@@ -82,7 +82,7 @@ impl DuoOutcome {
     }
 }
 
-/// All outcomes of a check.
+/// The values of the `outcome` label of verifications.
 const OUTCOMES: [&str; 6] = ["right", "wrong", "clock", "throttled", "off", "undecided"];
 
 fn outcome_label(verification: CodeVerification) -> &'static str {
@@ -98,7 +98,7 @@ fn outcome_label(verification: CodeVerification) -> &'static str {
     }
 }
 
-/// The counters; cheap to clone.
+/// Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct MfaMetrics {
     prompts: IntCounterVec,
@@ -142,7 +142,7 @@ impl MfaMetrics {
                 &["outcome"],
             )?,
         };
-        // A counter that begins with its first event has no rate for it.
+        // Start every series at zero. Otherwise its first event would not appear in a rate.
         for outcome in MfaPromptOutcome::ALL {
             metrics.prompts.with_label_values(&[outcome.as_str()]);
         }

@@ -1,23 +1,24 @@
-//! Second factors of people: what they have registered, and whether what they show is right.
+//! Multi-factor authentication: stores the enrolled factors of users and verifies them.
 //!
-//! Each person has one document, which the cluster seals. Promises: a code is accepted once in the whole cluster; nobody
-//! is let in because a document cannot be read; guesses are counted for the person over all nodes and addresses.
+//! Each user has one sealed document. A code is accepted once in the whole cluster, and an
+//! unreadable document never lets a user skip MFA. Failed attempts are counted per user, across all
+//! nodes and client addresses.
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | [`kinds`] | the kinds of factors, each with all that it needs |
-//! | [`recovery`] | recovery codes, and the pass of the help desk |
-//! | [`code_entry`] | judges what people type, and counts guesses |
-//! | [`record`], [`mod@store`] | what is stored, and how it changes |
-//! | [`mod@owners`] | whose factors a record has, when names change hands |
-//! | [`passkeys`] | keys that work without a password |
-//! | [`mod@guesses`] | the count of wrong codes |
-//! | [`operators`] | what operators do: look, reset, import |
-//! | [`bypass_code`] | the pass for a day |
-//! | [`tokens`] | the list of hardware tokens |
-//! | [`upstream_roles`] | operators whom the help desk may not act on |
+//! | [`kinds`] | TOTP, WebAuthn and Duo |
+//! | [`recovery`] | recovery codes and enrollment codes |
+//! | [`code_entry`] | verification of entered codes |
+//! | [`record`], [`mod@store`] | the stored record and its updates |
+//! | [`mod@ownership`] | which account owns a record when names are reassigned |
+//! | [`passkeys`] | passwordless login |
+//! | [`mod@lockout`] | the count of invalid codes |
+//! | [`operators`] | listing, reset and import |
+//! | [`bypass_code`] | bypass codes for one day |
+//! | [`tokens`] | the inventory of hardware tokens |
+//! | [`upstream_roles`] | operators whose factors the help desk may not change |
 //! | [`quorum_override`] | codes and passkeys while the MFA quorum is lost |
-//! | [`metrics`], [`notifications`] | what is counted; mails to people |
+//! | [`metrics`], [`notifications`] | metrics and email notifications |
 
 pub mod bypass_code;
 mod code_entry;
@@ -59,7 +60,7 @@ pub use ownership::account_source;
 pub use ownership::{MoveFactorsError, RecordOwnership};
 pub use record::{EnrollmentCode, MfaRecord, TrustedBrowser};
 
-/// The factors of all people; cheap to clone.
+/// Stores and verifies the second factors of all users. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MfaManager {
     documents: Documents,
@@ -70,46 +71,47 @@ pub struct MfaManager {
     mail: Option<Mailer>,
     renumbering_cache: RenumberingCache,
     handles: passkeys::SharedHandleIndex,
-    /// Turns of those whose owners are being noted.
+    /// Limits the concurrent tasks that bind records to account ids.
     binding_permits: Arc<Semaphore>,
     duo_checks: Arc<DuoHealthChecks>,
     quorum_override: QuorumOverride,
 }
 
-/// Why nothing can be said about a person's factors.
+/// An error from reading a user's MFA record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MfaReadError {
-    /// This node has yet to learn what the others know.
+    /// This node has not caught up with its peers.
     #[error("this node has not synchronized with its peers yet")]
     NotReady,
-    /// The document is sealed with a key that this node does not have, or damaged.
+    /// The document is corrupt, or sealed with a key that this node does not have.
     #[error("the record of the second factors cannot be decrypted")]
     Undecryptable,
 }
 
-/// What became of a code.
+/// The result of verifying a code or a security key. The `Debug` output of a rejection appears in
+/// the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodeVerification {
-    /// It is right, and was not used before.
+    /// The code is correct and was not used before.
     Valid,
-    /// It is the pass of the help desk: the person can set up a factor.
+    /// An enrollment code from the help desk, which lets the user enroll a factor.
     Pass,
-    /// It is the pass for a day, which stands for a factor until then, in milliseconds since 1970.
+    /// A bypass code, which replaces the second factor. `until` is in milliseconds since the Unix
+    /// epoch.
     BypassCode { until: u64 },
-    /// It is wrong, or was used before.
+    /// The code is incorrect or was already used.
     Wrong,
-    /// The clock of the phone is wrong by so many minutes; ahead if positive.
+    /// The authenticator's clock is off by this many minutes. Positive means ahead.
     ClockOff(i64),
-    /// Too many were wrong. Try again after these seconds.
+    /// Too many failed attempts. The user can retry after this many seconds.
     Throttled(u64),
-    /// Too many were wrong for too long; the help desk can help.
+    /// Codes are disabled after too many consecutive failures. The help desk can unlock them.
     Off,
-    /// No decision is possible now.
+    /// The code cannot be verified at the moment.
     NotNow,
 }
 
 impl CodeVerification {
-    /// When the bypass code ends, if it was one.
     pub(crate) fn bypass_code_expiry(self) -> Option<u64> {
         match self {
             Self::BypassCode { until } => Some(until),
@@ -118,10 +120,10 @@ impl CodeVerification {
     }
 }
 
-/// The author of changes that nobody has asked for.
+/// The author of changes that Castor makes on its own.
 const SYSTEM_AUTHOR: &str = "castor";
 
-/// Where a person's record is. The name itself stays out of the place, which is not sealed.
+/// Returns the document id of a user's record. The name is hashed, because ids are not sealed.
 fn record_id(user: &UserName) -> DocumentId {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 second factor record v1");
     hasher.update(user.key().as_bytes());
@@ -129,10 +131,11 @@ fn record_id(user: &UserName) -> DocumentId {
 }
 
 impl MfaManager {
-    /// Keeps them in `documents`. Wrong codes count in `throttle`.
+    /// Creates a manager that stores records in `documents` and reports invalid codes to
+    /// `throttle`.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn new(
         documents: Documents,
         tickets: Tickets,
@@ -155,51 +158,52 @@ impl MfaManager {
         })
     }
 
-    /// Whether this node accepts codes and passkeys without the MFA quorum.
+    /// Returns the override that lets this node accept codes and passkeys without the MFA quorum.
     pub fn quorum_override(&self) -> &QuorumOverride {
         &self.quorum_override
     }
 
-    /// Counts what a person meets at a sign-in.
+    /// Counts a login that requires a second factor.
     pub fn count_prompt(&self, outcome: MfaPromptOutcome) {
         self.metrics.count_prompt(outcome);
     }
 
-    /// Counts a step of a sign-in with Duo.
+    /// Counts a step of a Duo login.
     pub fn count_duo(&self, outcome: DuoOutcome) {
         self.metrics.count_duo(outcome);
     }
 
-    /// Counts what somebody has shown, and what became of it.
     fn count_verification(&self, kind: &str, verification: CodeVerification) {
         self.metrics.count_verification(kind, verification);
     }
 
-    /// Whether anybody's factors can change: `factors.voters` names nodes.
+    /// Returns whether records can be changed, which requires nodes in `factors.voters`.
     pub fn is_writable(&self) -> bool {
         self.tickets.has_voters()
     }
 
-    /// What a person has registered; an empty record for somebody without factors.
+    /// Loads a user's record, which is empty if the user has no factors.
     ///
     /// # Errors
-    /// [`MfaReadError`]: the person may have factors, so do not let them in without.
+    /// Fails if the record is unreadable. The user may have factors, so the caller must not skip
+    /// MFA.
     pub fn load_record(&self, user: &UserName) -> Result<MfaRecord, MfaReadError> {
         let (record, _) = self.read(&record_id(user))?;
         Ok(record.unwrap_or_else(|| MfaRecord::new(user)))
     }
 
-    /// Whether a person needs more than the password to change their factors. So it is if nothing can be said about them.
+    /// Returns whether the user needs more than a password to change their factors. True if the
+    /// record is unreadable.
     pub fn is_protected(&self, user: &UserName) -> bool {
         self.load_record(user)
             .map_or(true, |record| record.is_protected())
     }
 
-    /// Changes a record in the name of `by`. `change` may run several times, and returns false to change nothing.
-    /// Returns whether it has changed something.
+    /// Updates a user's record and returns whether it changed. `change` may run several times, and
+    /// returns false to cancel.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     pub async fn update(
         &self,
         user: &UserName,
@@ -214,10 +218,10 @@ impl MfaManager {
         Ok(changed.is_ok())
     }
 
-    /// The same for a change that can say why it changes nothing.
+    /// Like `update`, but `change` returns a value, or an error to cancel.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     pub async fn try_update<T, E>(
         &self,
         user: &UserName,
@@ -229,7 +233,8 @@ impl MfaManager {
             let is_free = record.user != *user && !record.is_in_use();
             record.is_self_enrolled &= !is_free;
             if is_by_user || is_free {
-                // An operator may have spelt the name in another way, and sessions are found by it.
+                // Sessions are looked up by this name, and an operator may have spelled it
+                // differently.
                 user.clone_into(&mut record.user);
             }
             let count = |record: &MfaRecord| {
@@ -255,7 +260,8 @@ impl MfaManager {
         }))
     }
 
-    /// Forgets the remembered browsers of somebody who has a new password: the old one may have been stolen.
+    /// Revokes a user's trusted browsers after a password change, because the old password may have
+    /// been stolen.
     #[boxed]
     pub async fn revoke_trusted_browsers(&self, user: &UserName) {
         let revoke = |record: &mut MfaRecord| !std::mem::take(&mut record.browsers).is_empty();

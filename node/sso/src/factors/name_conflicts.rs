@@ -1,7 +1,8 @@
-//! Users whose names differ only in case have the same record. It belongs to the one who enrolled first.
+//! Handles user names that differ only in case. They map to one record, which belongs to the user
+//! who enrolled first.
 //!
-//! The other user cannot simply get an empty record. Both names may be spellings of one account, whose password alone would then
-//! be enough to enroll a factor.
+//! The other user cannot simply get an empty record. Both names may be spellings of one account,
+//! whose password alone would then be enough to enroll a factor.
 
 use castor_authn::AuthenticatorChain;
 use castor_authn::conflicts::CaseVariantOwner;
@@ -12,19 +13,20 @@ use castor_user::{TypedName, UserName};
 use super::{MfaManager, MfaReadError, MfaRecord, RecordOwnership, SYSTEM_AUTHOR};
 
 impl MfaRecord {
-    /// Whether the record protects a name that is not exactly that of `user`.
+    /// Returns whether the record is in use under a different spelling of `user`.
     pub fn may_have_name_conflict(&self, user: &UserName) -> bool {
         self.user != *user && self.is_in_use()
     }
 
-    /// Whether the record has anything to protect.
+    /// Returns whether the record protects an account or has trusted browsers.
     pub fn is_in_use(&self) -> bool {
         self.is_protected() || !self.browsers.is_empty()
     }
 }
 
 impl MfaManager {
-    /// Whether a user with an account id may become the owner of the record. A login with Duo proves nothing about it.
+    /// Returns whether the record may be bound to the account id of `user`. A Duo login does not
+    /// prove ownership.
     pub(crate) async fn may_bind(&self, chain: &AuthenticatorChain, user: &UserName) -> bool {
         let Ok(record) = self.load_record(user) else {
             return false;
@@ -50,22 +52,24 @@ impl MfaManager {
         Ok(())
     }
 
-    /// The name under which an operator prepares a new record.
+    /// Returns the name under which an operator prepares a new record.
     pub fn new_record_name(name: &TypedName) -> UserName {
         UserName::from_stored(name.as_str())
     }
 
-    /// The record that an operator means. If there is none, it is an empty one under the typed name, because an operator can
-    /// prepare the enrollment of a user whom no source can look up.
+    /// Looks up a record by the name that an operator entered. If there is none, returns an empty
+    /// record under that name, because operators can prepare the enrollment of a user whom no
+    /// source can look up.
     ///
     /// # Errors
-    /// [`MfaReadError`]
+    /// Fails if the record is unreadable.
     pub fn find(&self, name: &TypedName) -> Result<MfaRecord, MfaReadError> {
         self.load_record(&Self::new_record_name(name))
     }
 }
 
-/// Decides whether a record with another spelling of the name is that of `user`, who has logged in at `source`.
+/// Decides whether a record with a different spelling of the name belongs to `user`, who
+/// authenticated at `source`.
 pub(super) async fn resolve_name_conflict(
     chain: &AuthenticatorChain,
     record: &MfaRecord,
@@ -78,7 +82,7 @@ pub(super) async fn resolve_name_conflict(
     {
         CaseVariantOwner::SameAccount => return RecordOwnership::Own,
         CaseVariantOwner::Unavailable => return RecordOwnership::Unknown,
-        // A source that cannot be searched has once returned the other name.
+        // The other name came from a source that cannot be searched.
         CaseVariantOwner::NotFound
             if record.is_self_enrolled
                 && (chain.has_unsearchable_source() || source == UPSTREAM_HANDLER) => {}

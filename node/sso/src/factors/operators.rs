@@ -1,4 +1,4 @@
-//! What operators do with the factors of other people: look at them, remove them, and bring them along from another server.
+//! Administrative operations on MFA records: listing, reset, and import from another server.
 
 use castor_factors::SecretText;
 use castor_factors::recovery::RecoveryCode;
@@ -11,64 +11,64 @@ use castor_cluster::documents::{DocumentChange, DocumentChangeError, Preconditio
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 
-/// What became of a reset.
+/// The result of a request to reset a user's factors.
 #[derive(Debug)]
 pub enum MfaResetOutcome {
-    /// The factors are gone.
+    /// The factors were removed.
     Done {
-        /// What the person types instead of a code. It is shown once.
+        /// The plaintext enrollment code, which is displayed only once.
         code: SecretText,
-        /// Until when it is good, in milliseconds since 1970.
+        /// The expiry of the code, in milliseconds since the Unix epoch.
         until: u64,
-        /// The person, as sessions name them.
+        /// The user name as it appears in sessions.
         user: UserName,
-        /// The operator who asked first, if there had to be two.
+        /// The first operator, if two were required.
         requested_by: Option<String>,
     },
-    /// Nothing has happened: somebody other than this operator has to ask for the same.
+    /// A second operator has to make the same request.
     AwaitingApproval {
-        /// Who asked first.
+        /// The operator who made the first request.
         requested_by: String,
     },
-    /// Nothing has happened: the record is not the one that the operator has seen.
+    /// Nothing was reset, because the record changed after the operator viewed it.
     Conflict,
 }
 
-/// Somebody whose second factors another server knew.
+/// The factors of one user, exported from another server.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedFactors {
-    /// The name, as sessions will have it.
+    /// The user name as it will appear in sessions.
     pub user: UserName,
-    /// Their apps.
+    /// The TOTP authenticators.
     pub apps: Vec<ImportedTotp>,
-    /// Their security keys.
+    /// The security keys.
     #[serde(default)]
     pub keys: Vec<ImportedSecurityKey>,
 }
 
-/// Who was not imported.
+/// The users that an import skipped.
 #[derive(Debug, Default)]
 pub struct SkippedImports {
-    /// The names of those who have, or had, a record here.
+    /// The names of users who have or had a record in this cluster.
     pub existing: Vec<String>,
-    /// What cannot be taken, with the name of the person and the reason.
+    /// A message with the user name and the reason for each invalid entry.
     pub invalid: Vec<String>,
 }
 
 impl SkippedImports {
-    /// The number of people.
+    /// Returns the number of skipped users.
     pub fn count(&self) -> usize {
         self.existing.len() + self.invalid.len()
     }
 }
 
 impl MfaManager {
-    /// What everybody has registered, by name, and the number of records that cannot be opened. Opens every record, so call
-    /// it on a blocking thread.
+    /// Returns the records in use, sorted by name, and the number of unreadable ones. Decrypts
+    /// every record, so call it on a blocking thread.
     ///
     /// # Errors
-    /// [`MfaReadError::NotReady`]
+    /// Fails if this node has not caught up with its peers.
     pub fn list_records(&self) -> Result<(Vec<MfaRecord>, usize), MfaReadError> {
         if !self.documents.is_caught_up() {
             return Err(MfaReadError::NotReady);
@@ -95,14 +95,14 @@ impl MfaManager {
         Ok((records, unreadable))
     }
 
-    /// Removes all factors and remembered browsers of a person, and makes a pass for the next factor. No demand ends: who needs
-    /// a factor has to set one up. With `needs_two` the second operator who asks for it does it. `seen` is the
-    /// [mark](MfaRecord::fingerprint) of the record that the operator has seen, if it has to be that one.
+    /// Removes a user's factors and trusted browsers, and issues an enrollment code. MFA
+    /// requirements still apply. The caller has to end the user's sessions.
     ///
-    /// The caller ends the sessions.
+    /// With `needs_approval`, the reset happens only when a second operator requests it. If
+    /// `expected` is given, it must match the [fingerprint](MfaRecord::fingerprint) of the record.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     #[boxed]
     pub async fn reset(
         &self,
@@ -150,14 +150,13 @@ impl MfaManager {
         Ok(outcome)
     }
 
-    /// Registers the factors of people who have no record here yet; not even an empty one, because nothing that somebody removed
-    /// may come back. Returns those who are left out: they do not keep the others from their factors. With `trial` it changes
-    /// nothing.
+    /// Imports the factors of users who have no record, and returns the users that were skipped.
+    /// Even an empty record prevents the import, so that removed factors do not reappear.
     ///
-    /// The caller makes sure that keys [work here](super::kinds::key::check_rp_id).
+    /// The caller has to [check the RP id](super::kinds::key::check_rp_id) of security keys.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: nobody's factors are registered.
+    /// Fails if the write is rejected. Nothing is imported in that case.
     #[boxed]
     pub async fn import(
         &self,
@@ -202,7 +201,6 @@ impl MfaManager {
         Ok(skipped)
     }
 
-    /// The record of somebody who comes from another server, or what is wrong.
     fn build_imported_record(&self, imported: &ImportedFactors) -> Result<MfaRecord, String> {
         let describe =
             |kind: &str, reason: String| format!("{kind} of {}: {reason}", imported.user);

@@ -1,19 +1,19 @@
-//! Whose factors a record has. A record is found by the name of its person, and names change hands: people marry, and others get
-//! their old names. The id that a source has for a person does not change.
+//! Tracks which account owns an MFA record.
 //!
-//! So a record names the id of its owner, and a small document for each id says under which name the record is. Older releases
-//! do not know the first and drop it when they write the record, but they never write the second. Whoever cannot be told apart
-//! gets in by neither.
+//! Records are stored by user name, but users are renamed and old names are reassigned. The account
+//! id from the authentication source is stable. Each record therefore stores its owner's id, and an
+//! index document maps each id to the name of its record. Older releases drop the id when they
+//! write a record, but never touch the index. If ownership is ambiguous, access is denied.
 //!
-//! | the id of who signs in | their name has | then |
+//! | account id at login | record under the user name | result |
 //! |---|---|---|
-//! | is the owner | the record | it counts |
-//! | has its record under another name | nothing | the record moves to the present name first |
-//! | is another one | the record of somebody else | nothing can be shown or set up here: the help desk can help |
-//! | is one of another source | a record | it counts, as if there were no ids: accounts move |
-//! | is known | a record of nobody known | it counts, and belongs to whoever shows a factor of it |
-//! | is not told, by a source that tells others | a record | it counts, as if there were no ids |
-//! | is not told, by a source that tells others | nothing | no first factor now: the person may have one under an old name |
+//! | is the owner | exists | the record applies |
+//! | is indexed under another name | none | the record first moves to the current name |
+//! | differs from the owner | exists | verification and enrollment are blocked until the help desk steps in |
+//! | is from another source | exists | matched by name, because accounts migrate between sources |
+//! | is known | has no owner | the record applies, and is bound once a factor is verified |
+//! | is missing, though the source has ids | exists | matched by name |
+//! | is missing, though the source has ids | none | no enrollment, because a record may exist under an old name |
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -32,68 +32,70 @@ use castor_user::{AccountId, UserName};
 use castor_util::boxed;
 use castor_util::clock;
 
-/// How many owners are looked up to find out whether a directory has new ids for everybody.
+/// How many owners are looked up to detect that a directory has assigned new ids to all accounts.
 const RENUMBERING_SAMPLE_SIZE: usize = 12;
-/// With so many of them under another id, and more than a fifth, it has.
+/// A source is considered renumbered if this many ids, and more than a fifth of the sample, have
+/// changed.
 const MIN_CHANGED_IDS: usize = 2;
-/// How long that answer holds.
 const RENUMBERING_CACHE_TTL: Duration = Duration::from_secs(60);
-/// How many owners a node notes at a time.
+/// Per node.
 pub(super) const MAX_CONCURRENT_BINDINGS: usize = 4;
-/// How often a record moves anew because it has changed meanwhile.
+/// Limits the retries when a record changes during a move.
 const MAX_MOVE_ATTEMPTS: usize = 3;
 
-/// Whether the factors under a name are those of the person who has it.
+/// Whether the record under a user name belongs to the account that currently has the name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordOwnership {
-    /// They are, if there are any.
+    /// The record belongs to the user, or there is none.
     Own,
-    /// They are those of somebody else, or it is unclear where the person's own ones are.
+    /// The record belongs to another account, or the location of the user's own record is unclear.
     OtherUser,
-    /// They are under another name, and could not move here yet. So the password alone opens nothing that needs one.
+    /// The user's record is under a previous name and could not be moved yet. Services that require
+    /// MFA stay inaccessible.
     MovePending,
-    /// Nobody can say now.
+    /// Ownership cannot be determined at the moment.
     Unknown,
 }
 
-/// Why factors do not move to another name.
+/// An error from moving factors to another user name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveFactorsError {
-    /// Nobody has factors under the old name.
+    /// There are no factors under the old name.
     #[error("no user with this name has a second factor")]
     NoFactors,
-    /// Somebody has factors under the new name.
+    /// There are already factors under the new name.
     #[error("a user with the new name already has second factors")]
     NameTaken,
-    /// The record changes all the time.
+    /// The record kept changing during the move.
     #[error("the second factors are being changed; try again")]
     Busy,
 }
 
-/// Under which name a person's record is. A release that does not know this document reads it as a record without factors.
+/// Maps an account id to the name of its record. Older releases read this document as a record
+/// without factors.
 #[derive(Clone, Serialize, Deserialize)]
 struct OwnerIndexEntry {
     #[serde(rename = "person")]
     user: UserName,
 }
 
-/// The sources that have new ids for everybody, and when that was found out.
+/// For each source, the time and result of the last check for renumbering.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RenumberingCache(Arc<Mutex<HashMap<String, (Instant, bool)>>>);
 
-/// The name of the source in an id.
+/// Returns the name of the authentication source in an account id.
 pub fn account_source(id: &str) -> &str {
     id.split(':').next().unwrap_or_default()
 }
 
-/// Whether another id than one from `source` is that of another person.
+/// Returns whether a mismatch between `id` and an id from `source` implies a different user.
 fn ids_are_comparable(sources: &AuthenticatorChain, source: &str, id: &str) -> bool {
     let mut handlers = sources.handlers().iter();
     source == account_source(id)
         && handlers.any(|handler| handler.name() == source && handler.supports_lookup())
 }
 
-/// Where the name of an id's record is.
+/// Returns the id of the index document for an account id.
 fn owner_index_id(id: &str) -> DocumentId {
     let hash = blake3::derive_key("castor 2026 owner of second factors v1", id.as_bytes());
     DocumentId::new(
@@ -102,14 +104,14 @@ fn owner_index_id(id: &str) -> DocumentId {
     )
 }
 
-/// The document that stands for a source which tells ids.
+/// Returns the id of the document that marks a source as providing account ids.
 fn source_marker_id(source: &str) -> DocumentId {
     owner_index_id(&format!("{source}:"))
 }
 
 impl MfaManager {
-    /// Whether the factors under the name `person` are those of the person whom a source has just identified. If theirs are under
-    /// an earlier name, they move here.
+    /// Checks whether the record under `user` belongs to the account that has just authenticated.
+    /// If the account's record is under a previous name, moves it to the current one.
     #[boxed]
     pub async fn check_ownership(
         &self,
@@ -117,7 +119,7 @@ impl MfaManager {
         user: &UserName,
         account: (&str, &AccountId),
     ) -> RecordOwnership {
-        // Whatever needs a record that cannot be read is refused anyway.
+        // Any operation that needs an unreadable record fails anyway.
         let Ok(record) = self.load_record(user) else {
             return RecordOwnership::Own;
         };
@@ -148,16 +150,17 @@ impl MfaManager {
         let old_name = old_name.filter(differs);
         if record.owner == *id && record.is_protected() {
             if let Some(old_name) = old_name {
-                // The last move was cut short.
+                // The previous move was interrupted.
                 self.finish_move(&old_name, id, user).await;
             }
             return RecordOwnership::Own;
         }
         let has_other_owner = !record.owner.is_empty() && record.owner != *id;
-        // Factors of their own under an earlier name may take the place of what somebody else has left.
+        // The user's record under a previous name may replace an empty record that another account
+        // left behind.
         if has_other_owner && (record.is_protected() || old_name.is_none()) {
-            // Accounts move from one source to another, and a source that finds nobody without a password cannot say whether all
-            // have other ids. The old factor is needed either way.
+            // Match by name if the account migrated to another source, or if the source cannot be
+            // searched to detect renumbering. The user still has to verify the existing factor.
             let match_by_name = !ids_are_comparable(sources, account_source(&record.owner), id);
             return match match_by_name || self.is_renumbered(sources, &record).await {
                 true => RecordOwnership::Own,
@@ -167,8 +170,8 @@ impl MfaManager {
         let Some(old_name) = old_name else {
             return RecordOwnership::Own;
         };
-        // The password alone opens nothing here. The help desk has made sure who this is, or somebody with two names has
-        // registered factors under both.
+        // The record is protected by a factor or an enrollment code. Either the help desk has
+        // verified the user's identity, or a user with two names has enrolled under both.
         if record.is_protected() {
             return RecordOwnership::Own;
         }
@@ -176,7 +179,8 @@ impl MfaManager {
             .await
     }
 
-    /// Lets the factors under an earlier name follow their owner. `is_of_others`: somebody else had the present name.
+    /// Moves the record of a renamed user. `has_other_owner` means that another account used to
+    /// have the new name.
     async fn follow_rename(
         &self,
         (old_name, user): (&UserName, &UserName),
@@ -196,7 +200,7 @@ impl MfaManager {
                         tracing::info!("second factors were moved to their owner's new user name");
                         RecordOwnership::Own
                     }
-                    // Another sign-in of this person may have moved them just now.
+                    // A concurrent login of this user may have just moved the record.
                     Ok(Err(_))
                         if self
                             .load_record(user)
@@ -216,12 +220,12 @@ impl MfaManager {
         }
     }
 
-    /// A turn for [`Self::bind_owner`], if one is free.
+    /// Returns a permit for [`Self::bind_owner`], if one is available.
     pub fn try_acquire_binding_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.binding_permits).try_acquire_owned().ok()
     }
 
-    /// Whether a record has this owner, and can be found by the id.
+    /// Returns whether the record has this owner and is indexed by the id.
     pub fn is_bound(&self, user: &UserName, id: &str) -> bool {
         let is_same_name = |name: UserName| name.key() == user.key();
         self.find_name_by_owner(id).is_some_and(is_same_name)
@@ -230,14 +234,15 @@ impl MfaManager {
                 .is_ok_and(|record| record.owner == id)
     }
 
-    /// Notes whose factors a record has. Call it only for somebody who has just shown one of them, or registered the first. Who
-    /// registers the first after another one had the name is in the record already.
+    /// Binds a record to an account id. Call it only after the user has verified one of its factors
+    /// or enrolled the first. For a reassigned name, the enrollment has already stored the new
+    /// owner.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if a write is rejected.
     #[boxed]
     pub async fn bind_owner(&self, user: &UserName, id: &str) -> Result<(), DocumentChangeError> {
-        // A factor that was shown elsewhere, as at Duo, is nothing to store.
+        // An external factor, such as Duo, has no record to bind.
         if !self.is_protected(user) {
             return Ok(());
         }
@@ -250,7 +255,7 @@ impl MfaManager {
         let old_name = old_name.filter(|name| name.key() != user.key());
         let has_owner = |record: MfaRecord| record.owner == id;
         if !self.load_record(user).is_ok_and(has_owner) {
-            // Somebody with two names has factors under both, and keeps them.
+            // A user with factors under two names keeps both records.
             let is_owned = |old: MfaRecord| old.owner == id && old.is_protected();
             if let Some(old_name) = &old_name
                 && self.load_record(old_name).map_or(true, is_owned)
@@ -269,7 +274,8 @@ impl MfaManager {
             }
         }
         match old_name {
-            // The help desk gave a pass for this name, so what there was under the last one is lost.
+            // The help desk issued an enrollment code for this name, so the factors under the old
+            // name are discarded.
             Some(old_name) => self.finish_move(&old_name, id, user).await,
             None if self.find_name_by_owner(id).is_none() => self.index_owner(id, user).await?,
             None => {}
@@ -277,10 +283,10 @@ impl MfaManager {
         Ok(())
     }
 
-    /// Brings factors from one name to another, for the person with this id; empty if it is not known.
+    /// Moves a record to another user name. `id` is the owner's account id, or empty if unknown.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if a write is rejected.
     #[boxed]
     pub async fn move_record(
         &self,
@@ -291,7 +297,7 @@ impl MfaManager {
         let to_json = |record: &MfaRecord| serde_json::to_string(record).unwrap_or_default();
         let mut last_copy = None;
         for _ in 0..MAX_MOVE_ATTEMPTS {
-            // Changes nothing, and asks the others for their latest version.
+            // An update without a change reads the latest version from the quorum.
             let read = |record: &mut MfaRecord| Ok::<_, Infallible>(record.clone());
             let empty = || MfaRecord::new(from);
             let Ok(old) = self
@@ -308,7 +314,7 @@ impl MfaManager {
                 pending_reset: None,
                 ..old.clone()
             };
-            // The last attempt may have been cut short.
+            // An interrupted attempt may have left a copy under the new name.
             let is_our_copy = |record: &MfaRecord| {
                 let json = to_json(record);
                 json == to_json(&moved) || last_copy.as_ref() == Some(&json)
@@ -345,11 +351,11 @@ impl MfaManager {
         Ok(Err(MoveFactorsError::Busy))
     }
 
-    /// The records of everybody with a factor or a pass, by name. Opens all, so call it on a blocking thread. Those that cannot be
-    /// opened are left out.
+    /// Returns the readable records that have a factor or an enrollment code, sorted by name.
+    /// Decrypts every record, so call it on a blocking thread.
     ///
     /// # Errors
-    /// [`MfaReadError::NotReady`]
+    /// Fails if this node has not caught up with its peers.
     pub fn list_protected_records(&self) -> Result<Vec<MfaRecord>, MfaReadError> {
         if !self.documents.is_caught_up() {
             return Err(MfaReadError::NotReady);
@@ -357,7 +363,7 @@ impl MfaManager {
         let versions: Vec<_> = {
             let stored = self.documents.versions().read();
             let all = stored.by_kind(SECOND_FACTOR);
-            // The others are about a person, too.
+            // Keys with a hyphen belong to auxiliary documents.
             all.filter(|version| !version.id().key.contains('-'))
                 .cloned()
                 .collect()
@@ -371,10 +377,10 @@ impl MfaManager {
         Ok(records)
     }
 
-    /// Removes all documents about somebody whom no source knows any more.
+    /// Deletes the MFA documents of a deprovisioned user.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if a write is rejected.
     #[boxed]
     pub async fn delete_user(
         &self,
@@ -382,12 +388,12 @@ impl MfaManager {
         author: &str,
     ) -> Result<(), DocumentChangeError> {
         let user = &record.user;
-        // The record, the count of wrong codes and the pass for a day.
+        // The record, the failure count and the bypass code.
         let DocumentId { kind, key } = record_id(user);
         let mut document_ids = ["", "-guesses", "-day"]
             .map(|suffix| DocumentId::new(&kind, format!("{key}{suffix}")))
             .to_vec();
-        // It may be the one of somebody who has moved on.
+        // Keep the index entry if the owner now has another name.
         if self
             .find_name_by_owner(&record.owner)
             .is_some_and(|name| name.key() == user.key())
@@ -400,10 +406,11 @@ impl MfaManager {
         Ok(())
     }
 
-    /// Gives a record to the person who has its name today, because an operator says that it is the same one.
+    /// Binds a record to a new account id, after an operator has confirmed that it is the same
+    /// user.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if a write is rejected.
     #[boxed]
     pub async fn rebind_owner(
         &self,
@@ -446,13 +453,13 @@ impl MfaManager {
         serde_json::from_str(&text).ok()
     }
 
-    /// Under which name the record of this person is.
+    /// Returns the user name under which an account's record is stored.
     pub fn find_name_by_owner(&self, id: &str) -> Option<UserName> {
         let entry = self.read::<OwnerIndexEntry>(&owner_index_id(id)).ok()?.0;
         entry.map(|entry| entry.user)
     }
 
-    /// Empties the record under an old name of somebody whose factors are under `now`.
+    /// Reassigns hardware tokens, clears the record under `old_name`, and updates the index.
     async fn finish_move(&self, old_name: &UserName, id: &str, new_name: &UserName) {
         let clear = |record: &mut MfaRecord| {
             let is_owned = record.owner == id && record.is_protected();
@@ -472,7 +479,7 @@ impl MfaManager {
         }
     }
 
-    /// Notes under which name the record of a person is.
+    /// Stores the index entry for an account id.
     pub(super) async fn index_owner(
         &self,
         id: &str,
@@ -499,15 +506,15 @@ impl MfaManager {
         Ok(())
     }
 
-    /// Whether a source has told the id of anybody with a factor.
+    /// Returns whether the source has ever returned an id for a user with a factor.
     fn source_provides_ids(&self, source: &str) -> bool {
         let marker = self.read::<OwnerIndexEntry>(&source_marker_id(source));
         marker.map_or(true, |(marker, _)| marker.is_some())
     }
 
-    /// Whether many people have other ids than a source once told, as after an import into a new directory, or a move to another
-    /// source. Then another id does not mean another person: whoever shows the factor under their name goes on with it. An
-    /// operator has to say that these are the same people. The person of `record` has another id.
+    /// Returns whether many account ids of a source have changed, as after a migration to a new
+    /// directory. A different id then does not imply a different user, so records are matched by
+    /// name until an operator rebinds them. `record` is one whose id is known to have changed.
     async fn is_renumbered(&self, sources: &AuthenticatorChain, record: &MfaRecord) -> bool {
         let source = account_source(&record.owner);
         let cache = || {
@@ -549,7 +556,8 @@ impl MfaManager {
         is_renumbered
     }
 
-    /// Some records with factors and an owner from this source, but not that of `person`.
+    /// Returns a sample of protected records whose owners are from `source`, excluding the record
+    /// of `user`.
     fn sample_records(&self, source: &str, user: &UserName) -> Vec<MfaRecord> {
         let versions: Vec<_> = {
             let stored = self.documents.versions().read();
@@ -572,7 +580,8 @@ impl MfaManager {
 }
 
 impl MfaRecord {
-    /// Removes everything, and keeps whose it was: the next owner of the name is somebody else.
+    /// Removes everything but the name and the owner, which is kept to detect a reassignment of the
+    /// name.
     fn clear(&mut self) {
         *self = Self {
             user: std::mem::take(&mut self.user),

@@ -1,6 +1,7 @@
-//! Keys that sign somebody in without a password: finds their owner by the handle, and verifies their answers.
+//! Finds the owner of a passkey by its user handle, and verifies passkey assertions.
 //!
-//! Records are sealed, so each node keeps an index of their handles in memory. It opens only the records that have changed.
+//! Records are sealed, so each node keeps an in-memory index of user handles. A refresh decrypts
+//! only the records that have changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,28 +19,29 @@ use castor_cluster::documents::{DocumentChangeError, Documents, SECOND_FACTOR};
 use castor_user::UserName;
 use castor_util::boxed;
 
-/// The last use of a key is stored at most once in so many milliseconds, so that not every sign-in is written to all disks.
+/// The time of last use is stored at most this often, to avoid a write to all disks at every login.
 const LAST_USED_RESOLUTION_MS: u64 = 24 * 3_600_000;
 
-/// The handles of all records; cheap to clone.
+/// Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SharedHandleIndex(Arc<Mutex<UserHandleIndex>>);
 
 #[derive(Debug, Default)]
 struct UserHandleIndex {
-    /// Of all documents when it was last brought up to date.
+    /// The digest of all documents at the last refresh.
     digest: Option<u128>,
-    /// By the key of each record: the digest of its version, and that of its handle if it has keys.
+    /// Maps a record's key to the digest of its version and, if it has security keys, the hash of
+    /// its user handle.
     records: BTreeMap<String, ([u8; 16], Option<blake3::Hash>)>,
 }
 
 impl UserHandleIndex {
-    /// Blocking.
+    /// Decrypts records, so call it on a blocking thread.
     fn refresh(&mut self, documents: &Documents) {
         let stored = documents.versions().read();
         let digest = stored.digest();
         let all = stored.by_kind(SECOND_FACTOR);
-        // The others of this kind are about a person, too.
+        // Keys with a hyphen belong to auxiliary documents.
         let records = all.filter(|version| !version.id().key.contains('-'));
         let is_indexed = |version: &&DocumentVersion| {
             let entry = self.records.get(&version.id().key);
@@ -53,7 +55,7 @@ impl UserHandleIndex {
         self.digest = Some(digest);
         for version in changed {
             let Ok(text) = documents.plaintext(&version) else {
-                // The key that opens it may still come.
+                // Retry at the next lookup, because the sealing key may still arrive.
                 self.digest = None;
                 continue;
             };
@@ -67,10 +69,11 @@ impl UserHandleIndex {
 }
 
 impl MfaManager {
-    /// The record with this handle; `None` if there is none, or more than one.
+    /// Returns the record with this user handle, or `None` unless there is exactly one.
     ///
     /// # Errors
-    /// [`MfaReadError`]: it may be there, so the key is not unknown.
+    /// Fails if records are unreadable. The caller must not report the passkey as unknown in that
+    /// case.
     pub async fn find_by_user_handle(
         &self,
         handle: &[u8],
@@ -95,7 +98,7 @@ impl MfaManager {
             .iter()
             .filter(|(_, (_, hash))| *hash == handle_hash)
         {
-            // A deleted one stays in the index.
+            // The index also contains deleted records.
             found.extend(
                 self.read::<MfaRecord>(&DocumentId::new(SECOND_FACTOR, key))?
                     .0,
@@ -108,10 +111,11 @@ impl MfaManager {
         }
     }
 
-    /// A record as most voters have it. So a key whose removal was confirmed is gone, also in a divided cluster.
+    /// Reads a record from a quorum of voters, so that a removed key is never accepted, even during
+    /// a partition.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: most of them do not answer.
+    /// Fails if no quorum responds.
     #[boxed]
     pub async fn load_from_quorum(
         &self,
@@ -124,12 +128,12 @@ impl MfaManager {
         Ok(self.load_record(user)?)
     }
 
-    /// Counts what became of the answer of a passkey.
+    /// Counts the result of a passkey verification.
     pub fn count_passkey(&self, verification: CodeVerification) {
         self.count_verification(PASSKEY, verification);
     }
 
-    /// Notes in the background that somebody has signed in with this key alone.
+    /// Stores the time of use and the signature counter in the background.
     pub fn record_passkey_use(&self, record: MfaRecord, proof: VerifiedCredential) {
         let Some(permit) = self.try_acquire_binding_permit() else {
             return;
@@ -156,14 +160,15 @@ impl MfaManager {
         });
     }
 
-    /// Lets no key under this name sign in alone any more, because the name may pass to somebody else.
+    /// Downgrades the passkeys under a name to second factors, because the name may be reassigned.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the record is unreadable or the write is rejected.
     #[boxed]
     pub async fn disable_passkeys(&self, user: &UserName) -> Result<(), DocumentChangeError> {
         let disable = |record: &mut MfaRecord| {
-            // An id tells its owner from the next one.
+            // Not needed with an account id, which distinguishes the owner from the next user of
+            // the name.
             let should_disable = record.owner.is_empty() && record.has_passkey();
             record
                 .keys
@@ -179,19 +184,20 @@ impl MfaManager {
 }
 
 impl MfaRecord {
-    /// Whether one of the keys signs in without a password.
+    /// Returns whether any of the keys is a passkey.
     pub fn has_passkey(&self) -> bool {
         self.keys.iter().any(|key| key.is_passkey)
     }
 
-    /// Whether the thing with this id is such a key.
+    /// Returns whether the authenticator with this id is a passkey.
     pub fn is_passkey(&self, id: &str) -> bool {
         self.keys
             .iter()
             .any(|key| key.is_passkey && key.credential.id == id)
     }
 
-    /// The proof that one of the keys made an answer, and has asked for a PIN, a fingerprint or a face.
+    /// Verifies an assertion against the keys of this record. Requires user verification by PIN or
+    /// biometrics.
     pub fn verify_passkey(
         &self,
         party: &RelyingParty,

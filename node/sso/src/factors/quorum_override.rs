@@ -1,6 +1,7 @@
-//! Whether this node accepts TOTP codes and passkeys without the MFA quorum, and the limit on guesses while it does.
+//! Lets a node accept TOTP codes and passkeys without the MFA quorum, and limits failed attempts
+//! meanwhile.
 //!
-//! The cluster's count of wrong codes is a document that only the quorum can change, so each node counts for itself.
+//! The cluster-wide failure count cannot be updated without a quorum, so each node keeps its own.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,24 +15,25 @@ use super::record_id;
 use castor_cluster::tickets::{AcceptorSet, Tickets};
 use castor_user::UserName;
 
-/// What the audit log says about such a login.
+/// The audit text for a login that was accepted without the quorum.
 pub(crate) const AUDIT_NOTE: &str = "accepted without a majority of factors.voters";
 
-/// Most wrong codes of one user on this node, until a right one or until the quorum is back.
+/// Per user and node. The count is reset by a valid code, or when the quorum returns.
 const MAX_ATTEMPTS: u8 = 10;
-/// Most users whose guesses are counted. Others wait for the quorum.
+/// Further users have to wait for the quorum.
 const MAX_TRACKED_USERS: usize = 100_000;
 
-/// The state of this node; cheap to clone.
+/// The state of the override on this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct QuorumOverride {
     tickets: Tickets,
-    /// The end of an operator's permission, in ticket time.
+    /// When an operator's override expires, in ticket time.
     allowed_until: Arc<AtomicU64>,
     attempts: Arc<Mutex<HashMap<String, u8>>>,
-    /// The latest step that was accepted of each hardware token, whose document only the quorum can change.
+    /// The last accepted step of each hardware token, because its document cannot be updated
+    /// without a quorum.
     token_steps: Arc<Mutex<HashMap<String, u64>>>,
-    /// The date at which this process started.
+    /// The wall-clock time at which this process started.
     started_at: u64,
     accepted: IntCounter,
 }
@@ -60,7 +62,8 @@ impl QuorumOverride {
         Ok(state)
     }
 
-    /// Allows it on this node for so long, whatever the setting says. Zero ends the permission.
+    /// Enables the override on this node for `duration`, regardless of the setting. Zero cancels
+    /// it.
     pub fn allow_for(&self, duration: Duration) {
         let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let until = self.tickets.now().saturating_add(ms);
@@ -68,7 +71,7 @@ impl QuorumOverride {
             .store(if ms == 0 { 0 } else { until }, Relaxed);
     }
 
-    /// How long an operator's permission still lasts.
+    /// Returns the remaining duration of an operator's override.
     pub fn time_left(&self) -> Duration {
         Duration::from_millis(
             self.allowed_until
@@ -77,12 +80,13 @@ impl QuorumOverride {
         )
     }
 
-    /// Whether the setting or an operator allows it.
+    /// Returns whether the setting or an operator has enabled the override.
     pub fn is_allowed(&self) -> bool {
         self.tickets.accepts_without_quorum() || !self.time_left().is_zero()
     }
 
-    /// Who decides about a code now: the nodes on this side if the quorum is lost and that is allowed.
+    /// Returns the nodes that decide claims: the voters, or the reachable members if the quorum is
+    /// lost and the override is enabled.
     pub(crate) fn deciders(&self) -> AcceptorSet {
         match self.tickets.available_deciders() {
             AcceptorSet::Voters => {
@@ -94,8 +98,8 @@ impl QuorumOverride {
         }
     }
 
-    /// Who decides about a challenge that was issued for the voters. An earlier process of this node may have accepted
-    /// one that is older than this process, and only the voters know.
+    /// Returns the nodes that decide on a challenge that was issued for the voters. If it predates
+    /// this process, a previous incarnation may have accepted it, which only the voters know.
     pub(crate) fn deciders_for_challenge(&self, issued_at: u64) -> AcceptorSet {
         match issued_at >= self.started_at {
             true => self.deciders(),
@@ -113,7 +117,8 @@ impl QuorumOverride {
         *last = step.max(*last);
     }
 
-    /// Counts a guess before it is judged, so that parallel requests gain nothing. False if the user has none left.
+    /// Counts an attempt before verification, so that parallel requests cannot exceed the limit.
+    /// Returns false if it is reached.
     pub(super) fn try_count_attempt(&self, user: &UserName) -> bool {
         let (DocumentId { key, .. }, mut attempts) = (record_id(user), lock(&self.attempts));
         if attempts.len() >= MAX_TRACKED_USERS && !attempts.contains_key(&key) {
@@ -124,7 +129,7 @@ impl QuorumOverride {
         *count <= MAX_ATTEMPTS
     }
 
-    /// A code or passkey of this user was accepted.
+    /// Counts an accepted code or passkey, and resets the user's attempts.
     pub(crate) fn count_accepted(&self, user: &UserName) {
         lock(&self.attempts).remove(&record_id(user).key);
         self.accepted.inc();

@@ -1,6 +1,6 @@
-//! The second factors of one person, as a document of the cluster keeps them.
+//! The stored record of a user's second factors.
 //!
-//! The names of the fields are for ever: every later release reads what this one stored.
+//! The serialized field names must never change, because all later releases read these records.
 
 use castor_factors::recovery::CodeHash;
 use castor_proto::ticket::TicketKey;
@@ -10,66 +10,70 @@ use super::kinds::{self, code::TotpAuthenticator, key::SecurityKey};
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
-/// Most letters in the name of an app or key.
+/// Applies to the names of authenticators.
 const MAX_NAME_CHARS: usize = 60;
-/// Most browsers that are remembered for one person; the oldest goes first.
+/// Per user. The oldest browser is dropped first.
 pub const MAX_TRUSTED_BROWSERS: usize = 10;
-/// With this value of [`MfaRecord::lockout`] codes are off.
+/// The value of [`MfaRecord::lockout`] at which codes are disabled.
 pub const LOCKOUT_MARKER: u32 = 20;
 
-/// Whoever changes their factors must have signed in within this time, in milliseconds.
+/// Users must have logged in this recently to change their factors.
 pub const MAX_LOGIN_AGE_MS: u64 = 5 * 60_000;
-/// How long a pass of the help desk is good, in milliseconds.
+/// How long an enrollment code is valid.
 pub const ENROLLMENT_CODE_LIFETIME_MS: u64 = 15 * 60_000;
-/// How long a reset waits for a second operator, in milliseconds.
+/// How long a request waits for the approval of a second operator.
 pub const APPROVAL_TIMEOUT_MS: u64 = 24 * 3_600_000;
 
-/// What one person has registered.
+/// The second factors and trusted browsers of one user.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct MfaRecord {
-    /// The person, as sessions name them.
+    /// The user name as it appears in sessions.
     #[serde(rename = "person")]
     pub user: UserName,
-    /// The id that the source of the account has for the person, as [`AccountId`](castor_user::AccountId) writes it. It tells
-    /// them from the next owner of the name. Empty if it is not known, also after an older release has written the record.
+    /// The owner's [`AccountId`](castor_user::AccountId), which distinguishes them from a later
+    /// user of the name. Empty if unknown, or if an older release wrote the record last.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
     /// Whether the user enrolled or used a factor under exactly this name. Otherwise an operator may have typed it. Release 0.2 drops it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self_enrolled: bool,
-    /// The name that the person had when the recovery codes or the pass were made; `None` for the present one.
+    /// The user name for which the recovery and enrollment codes were hashed. `None` means the
+    /// current name.
     #[serde(rename = "codes_for", default, skip_serializing_if = "Option::is_none")]
     pub codes_hashed_for: Option<UserName>,
-    /// Apps that show codes.
+    /// Authenticator apps and hardware tokens.
     #[serde(rename = "apps", default)]
     pub totp: Vec<TotpAuthenticator>,
     /// Security keys and passkeys.
     #[serde(default)]
     pub keys: Vec<SecurityKey>,
-    /// What keys call the person: random bytes in hexadecimal. Empty before the first key.
+    /// The WebAuthn user handle: random bytes in hexadecimal. Empty until the first key is
+    /// enrolled.
     #[serde(default)]
     pub handle: String,
-    /// What is left of the recovery codes.
+    /// The unused recovery codes.
     #[serde(default)]
     pub recovery: Vec<CodeHash>,
-    /// Browsers that need no second factor for a while.
+    /// Trusted browsers, which skip MFA until they expire.
     #[serde(default)]
     pub browsers: Vec<TrustedBrowser>,
-    /// [`LOCKOUT_MARKER`] if codes are off. Its first release counts here how often somebody has typed five wrong codes.
+    /// [`LOCKOUT_MARKER`] if codes are disabled. The first release with MFA counts series of five
+    /// invalid codes here.
     #[serde(rename = "wrong_runs", default)]
     pub lockout: u32,
-    /// The help desk has removed the factors. Until the next one is registered, it needs this pass.
+    /// Set by a reset. The user needs this code to enroll the next factor.
     #[serde(rename = "pass", default)]
     pub enrollment_code: Option<EnrollmentCode>,
-    /// The session that registered the first factor at the person's own page. It has proved that the factor is theirs.
+    /// The session that enrolled the first factor on the account page, and so has proved possession
+    /// of it.
     #[serde(rename = "begun_in", default)]
     pub enrollment_session: String,
-    /// The help desk wants to remove the factors, and a second operator has to confirm it.
+    /// A reset that a second operator has to approve.
     #[serde(rename = "wish", default)]
     pub pending_reset: Option<PendingMfaApproval>,
 }
 
-/// Without secrets.
+/// Omits the secrets.
 impl std::fmt::Debug for MfaRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
@@ -81,7 +85,7 @@ impl std::fmt::Debug for MfaRecord {
     }
 }
 
-/// A name that fits into a line; `otherwise` if there is no letter in it.
+/// Removes control characters and truncates the name. Returns `fallback` if the result is blank.
 pub fn sanitize_name(name: &str, fallback: &str) -> String {
     let chars = name.chars().filter(|c| !c.is_control());
     let name: String = chars.take(MAX_NAME_CHARS).collect();
@@ -91,51 +95,52 @@ pub fn sanitize_name(name: &str, fallback: &str) -> String {
     }
 }
 
-/// Why an app or key was not added.
+/// An error from adding an authenticator to a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddAuthenticatorError {
-    /// The person has as many as possible.
+    /// The user already has the maximum number.
     #[error("a user cannot have more than {0}")]
     Full(usize),
-    /// The key calls the person by another name than the keys that were added in the meantime.
+    /// Another key with a different user handle was added in the meantime.
     #[error("another security key was added first")]
     UserHandleMismatch,
-    /// A passkey needs to know whose it is.
+    /// A passkey requires a matching account id.
     #[error("the source of the account returns no id, or a different one")]
     OwnerMismatch,
 }
 
-/// A pass of the help desk, with which somebody without factors can set one up.
+/// A code from the help desk that lets a user without factors enroll one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnrollmentCode {
-    /// Its keyed hash.
+    /// The keyed hash of the code.
     pub hash: CodeHash,
-    /// In milliseconds since 1970. Afterwards the help desk has to give another one.
+    /// The expiry, in milliseconds since the Unix epoch. After it, the help desk has to issue a new
+    /// code.
     pub until: u64,
 }
 
-/// A reset that waits for a second operator.
+/// A request for a reset or a bypass code that a second operator has to approve.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PendingMfaApproval {
     /// The first operator.
     #[serde(rename = "by")]
     pub requested_by: String,
-    /// In milliseconds since 1970.
+    /// The time of the request, in milliseconds since the Unix epoch.
     pub since: u64,
 }
 
-/// A browser that is remembered.
+/// A browser that may skip MFA.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TrustedBrowser {
     /// Hash of the value in its cookie.
     pub digest: String,
-    /// What it called itself.
+    /// A description based on its user agent.
     pub name: String,
-    /// In milliseconds since 1970.
+    /// When it became trusted, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// In milliseconds since 1970.
+    /// The expiry, in milliseconds since the Unix epoch.
     pub until: u64,
-    /// The factor that was shown in it.
+    /// The factor that the user verified in this browser.
     pub factor: String,
 }
 
@@ -144,7 +149,7 @@ fn session_hex(session: &TicketKey) -> String {
 }
 
 impl MfaRecord {
-    /// That of somebody who has registered nothing.
+    /// Creates a record without factors.
     pub fn new(user: &UserName) -> Self {
         Self {
             user: user.to_owned(),
@@ -152,19 +157,20 @@ impl MfaRecord {
         }
     }
 
-    /// The name that hashes of recovery codes and passes were made for.
+    /// Returns the user name for which the recovery and enrollment codes were hashed.
     pub fn name_for_hashing(&self) -> &UserName {
         self.codes_hashed_for.as_ref().unwrap_or(&self.user)
     }
 
-    /// The factors that the person can show.
+    /// Returns the kinds of factors that the user has enrolled.
     pub fn factors(&self) -> Vec<Factor> {
         let is_enrolled =
             |factor: &Factor| !kinds::for_factor(*factor).authenticators(self).is_empty();
         Factor::BUILT_IN.into_iter().filter(is_enrolled).collect()
     }
 
-    /// Whether the person has one of these factors here, or a pass with which they can set one up.
+    /// Returns whether the user has one of the `required` factors, or an enrollment code with which
+    /// to enroll one.
     pub fn can_satisfy(&self, required: &[Factor]) -> bool {
         let available = match self.enrollment_code {
             Some(_) => Factor::BUILT_IN.to_vec(),
@@ -173,19 +179,19 @@ impl MfaRecord {
         available.iter().any(|factor| required.contains(factor))
     }
 
-    /// Whether the person can have no more things of this kind.
+    /// Returns whether the user has the maximum number of authenticators of this kind.
     pub fn is_full(&self, factor: Factor) -> bool {
         let kind = kinds::for_factor(factor);
         kind.authenticators(self).len() >= kind.max_per_user()
     }
 
-    /// Gives the thing with this id another name. Returns the name that it has.
+    /// Renames an authenticator and returns the resulting name.
     pub fn rename(&mut self, id: &str, new_name: &str) -> Option<String> {
         Factor::BUILT_IN.into_iter().find_map(|factor| {
             let kind = kinds::for_factor(factor);
             let name = kind.name_mut(self, id)?;
             let new_name = sanitize_name(new_name, name);
-            // Its own name does not stand in the way.
+            // Keep the current name from being treated as a duplicate.
             name.clear();
             let unique = kinds::unique_name(kind, self, &new_name);
             kind.name_mut(self, id)?.clone_from(&unique);
@@ -193,39 +199,41 @@ impl MfaRecord {
         })
     }
 
-    /// Removes the thing with this id. Returns its kind and name.
+    /// Removes an authenticator and returns its kind and name.
     pub fn remove(&mut self, id: &str) -> Option<(Factor, String)> {
         let mut factors = Factor::BUILT_IN.into_iter();
         factors.find_map(|factor| Some((factor, kinds::for_factor(factor).remove(self, id)?)))
     }
 
-    /// Whether a password alone changes nothing here: there is a factor, or a pass for the next one.
+    /// Returns whether the record has a factor or an enrollment code, so that a password alone
+    /// cannot change it.
     pub fn is_protected(&self) -> bool {
         !self.factors().is_empty() || self.enrollment_code.is_some()
     }
 
-    /// Whether only a pass leads to the next factor, and the person has none that is good.
+    /// Returns whether the user needs an enrollment code, but theirs has expired.
     pub fn is_enrollment_code_expired(&self, now_ms: u64) -> bool {
         self.enrollment_code
             .as_ref()
             .is_some_and(|code| code.until <= now_ms)
     }
 
-    /// Notes the session that is about to register a factor, if it is the first one.
+    /// Remembers the session if it is about to enroll the first factor.
     pub fn set_enrollment_session(&mut self, session: &TicketKey) {
         if !self.is_protected() {
             self.enrollment_session = session_hex(session);
         }
     }
 
-    /// Whether a session can change this with a password alone: there is no factor, or this very session registered the first.
+    /// Returns whether the session may change the record without MFA: there is no factor, or this
+    /// session enrolled the first.
     pub fn is_editable_without_mfa(&self, session: &TicketKey) -> bool {
         !self.is_protected()
             || (self.enrollment_code.is_none() && self.enrollment_session == session_hex(session))
     }
 
-    /// Tells whether something has happened since a page was made: to apps, keys, recovery codes, the pass or a reset that
-    /// waits. So a page that is sent again does nothing again.
+    /// Hashes the authenticators, recovery codes, enrollment code and pending reset. Forms carry
+    /// the hash, so that submitting one twice has no further effect.
     pub fn fingerprint(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         let authenticators = Factor::BUILT_IN
@@ -239,13 +247,13 @@ impl MfaRecord {
         hasher.finalize().to_hex().chars().take(32).collect()
     }
 
-    /// The reset that waits for a second operator.
+    /// Returns the pending reset, unless it has timed out.
     pub fn active_reset_request(&self, now_ms: u64) -> Option<&PendingMfaApproval> {
         let request = self.pending_reset.as_ref();
         request.filter(|request| now_ms < request.since + APPROVAL_TIMEOUT_MS)
     }
 
-    /// Removes everything. Only this pass leads to the next factor.
+    /// Removes all factors. The next enrollment requires the given code.
     pub fn reset(&mut self, code: EnrollmentCode) {
         *self = Self {
             user: std::mem::take(&mut self.user),
@@ -255,12 +263,12 @@ impl MfaRecord {
         };
     }
 
-    /// Whether codes are not looked at any more.
+    /// Returns whether codes are disabled after too many failures.
     pub fn is_locked_out(&self) -> bool {
         self.lockout >= LOCKOUT_MARKER
     }
 
-    /// Remembers a browser, and forgets those whose time is over.
+    /// Adds a trusted browser and drops expired ones.
     pub fn trust_browser(&mut self, browser: TrustedBrowser, now_ms: u64) {
         self.browsers.retain(|trusted| now_ms < trusted.until);
         if self.browsers.len() >= MAX_TRUSTED_BROWSERS {
@@ -269,7 +277,7 @@ impl MfaRecord {
         self.browsers.push(browser);
     }
 
-    /// A browser that is remembered for another while.
+    /// Returns the trusted browser with this cookie digest, unless it has expired.
     pub fn find_trusted_browser(&self, digest: &str, now_ms: u64) -> Option<&TrustedBrowser> {
         let mut browsers = self.browsers.iter();
         browsers.find(|browser| browser.digest == digest && now_ms < browser.until)

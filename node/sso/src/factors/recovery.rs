@@ -1,4 +1,4 @@
-//! Codes that stand in for an app or key, each once: recovery codes, and the pass of the help desk.
+//! Recovery codes and enrollment codes, which are entered once in place of a second factor.
 
 use castor_factors::recovery::{CodeHash, RecoveryCode};
 
@@ -7,7 +7,7 @@ use castor_cluster::tickets::SingleUseOutcome;
 use castor_user::UserName;
 
 impl MfaRecord {
-    /// Whether this is the pass of the help desk, and still good.
+    /// Returns whether `input` is the user's enrollment code and has not expired.
     pub fn matches_enrollment_code(&self, input: &str, key: &[u8; 32], now_ms: u64) -> bool {
         let hash = RecoveryCode::parse(input).map(|code| code.hash(key));
         let stored = self
@@ -17,23 +17,22 @@ impl MfaRecord {
         stored.is_some_and(|stored| Some(&stored.hash) == hash.as_ref())
     }
 
-    /// The place of a recovery code.
+    /// Returns the stored hash that matches `input`.
     pub fn find_recovery_code(&self, input: &str, key: &[u8; 32]) -> Option<CodeHash> {
         let hash = RecoveryCode::parse(input)?.hash(key);
-        // All are compared, so that the time does not tell the place.
+        // Compare all hashes, so that timing does not reveal the position of the match.
         let matches = self.recovery.iter().filter(|stored| **stored == hash);
         matches.fold(None, |_, stored| Some(stored.clone()))
     }
 }
 
 impl MfaManager {
-    /// The key under which the hashes of recovery codes are made. They stand in a sealed document, so the key only has to
-    /// differ between people.
+    /// Derives the key for hashing recovery codes. The hashes are sealed, so the key need not be
+    /// secret, only unique per user.
     pub fn recovery_key(&self, user: &UserName) -> [u8; 32] {
         blake3::derive_key("castor 2026 recovery code v1", user.key().as_bytes())
     }
 
-    /// Uses up a recovery code.
     pub(super) async fn consume_recovery_code(
         &self,
         record: &MfaRecord,

@@ -1,7 +1,8 @@
-//! How the documents about a person change: as if there were only one node.
+//! Serializes updates to MFA documents across the cluster.
 //!
-//! A change begins with what most of `factors.voters` have, and they let only one change follow each version. So nothing that
-//! somebody removed comes back with a change that does not know of it, not even after a divided cluster.
+//! An update starts from the version that a quorum of `factors.voters` has, and the voters allow
+//! only one successor to each version. A stale update therefore cannot restore a removed factor,
+//! even after a partition.
 
 use std::time::Duration;
 
@@ -16,11 +17,10 @@ use super::{MfaManager, MfaReadError};
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Precondition};
 use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
 
-/// How often a change begins anew because others were faster, and how long it leaves them for that.
+/// Limits the retries after conflicting writes.
 const MAX_WRITE_ATTEMPTS: usize = 40;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// `None` as it is written.
 const JSON_NULL: &str = "null";
 
 impl From<MfaReadError> for DocumentChangeError {
@@ -33,7 +33,7 @@ impl From<MfaReadError> for DocumentChangeError {
 }
 
 impl MfaManager {
-    /// What this node has of a document, and the version.
+    /// Returns the local copy of a document and its version stamp.
     pub(super) fn read<D: DeserializeOwned>(
         &self,
         id: &DocumentId,
@@ -52,7 +52,7 @@ impl MfaManager {
         Ok((document, Some(version.stamp().clone())))
     }
 
-    /// No record can change without voters.
+    /// Fails if there are no voters, because no record can be changed without them.
     pub(super) fn require_voters(&self) -> Result<(), DocumentChangeError> {
         if !self.tickets.has_voters() {
             let message = "factors.voters is empty: list the same nodes, usually three, in the file of \
@@ -62,10 +62,12 @@ impl MfaManager {
         Ok(())
     }
 
-    /// Changes a document, which is `empty` if there is none. One that becomes `None` is deleted.
+    /// Updates a document, starting from `empty()` if it does not exist. A document that becomes
+    /// `None` is deleted.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]. After [`DocumentChangeError::NotReady`] the change may come all the same, so a repeated one must do no harm.
+    /// After [`DocumentChangeError::NotReady`] the update may still take effect, so it must be safe
+    /// to repeat.
     pub(super) async fn update_document<D: Serialize + DeserializeOwned, T, E>(
         &self,
         id: DocumentId,
@@ -82,7 +84,7 @@ impl MfaManager {
         Ok(result?.map(|(value, _)| value))
     }
 
-    /// The same; says also whether the document has changed.
+    /// Also returns whether the document changed.
     async fn update_with_retries<D: Serialize + DeserializeOwned, T, E>(
         &self,
         id: DocumentId,
@@ -141,10 +143,12 @@ impl MfaManager {
         Err(DocumentChangeError::NotReady)
     }
 
-    /// Uses up what is no code of a certain moment. Nobody else can do so for the next 30 seconds; by then all nodes know of it.
+    /// Claims a value that is not tied to a TOTP step. The claim is exclusive for 30 seconds, long
+    /// enough for all nodes to see its effect.
     pub(super) async fn claim_once(&self, value: &[u8], claim_id: &str) -> SingleUseOutcome {
         let current = self.tickets.date_now() / 1000 / STEP_SECONDS;
-        // Two nodes may be in different steps. Both need both, so one of them fails.
+        // Two nodes may be in adjacent steps. Claiming two steps makes their claims overlap, so
+        // that one fails.
         for step in [current, current + 1] {
             match self
                 .tickets

@@ -1,11 +1,12 @@
-//! Hardware tokens: the cluster keeps what their makers tell of them, and operators give them to people.
+//! The inventory of hardware TOTP tokens, which operators import from the vendor and assign to
+//! users.
 //!
-//! Each token has a document of its own, which the cluster seals. In the record of the person who has it, an [`TotpAuthenticator`] stands
-//! for it, and only names it. So a node of an older release, which does not know tokens, shows it and keeps it, accepts none of
-//! its codes, and lets nobody in without a factor.
+//! Each token has its own sealed document. The holder's record has only an [`TotpAuthenticator`]
+//! that refers to it. A node of an older release without token support therefore displays and
+//! preserves the entry, accepts none of its codes, and still requires a second factor.
 //!
-//! Promises: one person at a time has a token; a code is accepted once, also after all nodes have stopped; what was learnt of
-//! a token's clock stays.
+//! A token has one holder at a time. Each code is accepted once, even across a restart of all
+//! nodes, and the measured clock drift is persistent.
 
 use std::convert::Infallible;
 
@@ -26,90 +27,89 @@ use castor_util::boxed;
 use castor_util::clock;
 use castor_util::formatting::to_hex;
 
-/// How nodes tell the others that they know tokens, and passes for a day.
+/// The feature that a node advertises if it supports hardware tokens and bypass codes.
 pub(crate) const HARDWARE_TOKENS_FEATURE: &str = "hardware-tokens";
-/// How the keys of their documents begin.
+/// The prefix of the keys of token documents.
 const KEY_PREFIX: &str = "token-";
-/// Longest serial number.
 const MAX_SERIAL_CHARS: usize = 64;
-/// For so long the same sign-in can use the same code again, in milliseconds: a proxy may send its request twice.
+/// How long the same login may reuse a code, because a reverse proxy may retry the request.
 const RETRY_WINDOW_MS: u64 = 5_000;
 
-/// A token of the list. A release that does not know them reads this as the record of somebody without factors.
+/// The document of one token. Older releases read it as a record without factors.
 #[derive(Clone, Serialize, Deserialize)]
 struct StoredToken {
-    /// Who has it, or had it last.
+    /// The current or last holder.
     #[serde(rename = "person")]
     user: UserName,
     serial: String,
-    /// `None` after it was removed from the list.
+    /// `None` after the token was deleted from the inventory.
     token: Option<HardwareToken>,
     clock: TokenClock,
-    /// The id of what stands for it in the record of the person.
+    /// The id of the token's entry in the holder's record.
     #[serde(rename = "held_as", default)]
     authenticator_id: String,
-    /// The sign-in that used the last code, as a digest, and when.
+    /// The digest of the login attempt that used the last code.
     #[serde(default)]
     used_by: String,
     #[serde(default)]
     used_at: u64,
 }
 
-/// Tokens that were not taken into the list.
+/// The tokens that an import skipped.
 #[derive(Debug, Default)]
 pub struct SkippedTokens {
-    /// The serial numbers of those that are in it already.
+    /// The serial numbers that are already in the inventory.
     pub existing: Vec<String>,
-    /// Serial numbers with the reason.
+    /// A message with the serial number and the reason for each invalid token.
     pub invalid: Vec<String>,
 }
 
-/// A token of the list, without its secret.
+/// A token in the inventory, without its secret.
 #[derive(Clone, Debug)]
 pub struct TokenInventoryEntry {
-    /// The number on its back.
+    /// The serial number.
     pub serial: String,
-    /// Who has it.
+    /// The current holder.
     pub user: Option<String>,
-    /// Digits of a code, and for how many seconds it is shown.
+    /// The number of digits in a code, and the time step in seconds.
     pub digits_and_period: (u8, u32),
-    /// What it computes codes with.
+    /// The HMAC algorithm.
     pub algorithm: TotpAlgorithm,
-    /// By how many seconds its clock is ahead, as far as is known.
+    /// The measured clock drift. Positive means that the token is ahead.
     pub drift_seconds: i64,
-    /// When its last code was accepted, in milliseconds since 1970; 0 if never.
+    /// When a code was last accepted, in milliseconds since the Unix epoch, or 0 if never.
     pub used_at: u64,
 }
 
-/// Why a token does not change hands.
+/// An error from assigning, unassigning or deleting a token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenAssignmentError {
-    /// It is not in the list.
+    /// The token is not in the inventory.
     #[error("there is no token {0}; castor factors tokens list shows all")]
     Unknown(String),
-    /// Somebody has it.
+    /// Another user holds the token.
     #[error("{0} has this token")]
     AlreadyAssigned(UserName),
-    /// Somebody has it, so it stays in the list.
+    /// The token cannot be deleted while a user holds it.
     #[error("{person} has this token: unassign it first, with castor factors tokens take {serial}")]
     StillAssigned {
-        /// Who has it.
+        /// The current holder.
         person: UserName,
-        /// The number on its back.
+        /// The serial number.
         serial: String,
     },
-    /// Nobody has it.
+    /// No user holds the token.
     #[error("this token is not assigned")]
     Unassigned,
-    /// Another operator was faster.
+    /// Another operator changed the token concurrently.
     #[error("another operator has just changed this; look at the token again")]
     Conflict,
-    /// The person has too many.
+    /// The user has too many authenticators.
     #[error(transparent)]
     Full(#[from] AddAuthenticatorError),
 }
 
-/// A serial number without the differences with which people type it.
+/// Removes white space and folds case.
 fn normalize_serial(serial: &str) -> String {
     let chars = serial.chars().filter(|c| !c.is_whitespace());
     UserKey::new(&chars.collect::<String>()).into()
@@ -122,7 +122,6 @@ fn token_document_id(serial: &str) -> DocumentId {
     DocumentId::new(SECOND_FACTOR, format!("{KEY_PREFIX}{digest}"))
 }
 
-/// Whether a document is that of a token, and not of a person.
 pub(super) fn is_token_document(id: &DocumentId) -> bool {
     id.key.starts_with(KEY_PREFIX)
 }
@@ -133,10 +132,11 @@ fn digest(text: &str) -> String {
 }
 
 impl MfaManager {
-    /// Whether every node knows tokens and passes for a day. Others would refuse the people who have them.
+    /// Checks that all nodes support hardware tokens and bypass codes. Older nodes would reject
+    /// their users.
     ///
     /// # Errors
-    /// What to do about it.
+    /// Fails with a message that asks for an upgrade.
     pub(super) fn require_token_support(&self) -> Result<(), DocumentChangeError> {
         match self.tickets.all_support_format(HARDWARE_TOKENS_FEATURE) {
             true => Ok(()),
@@ -147,10 +147,11 @@ impl MfaManager {
         }
     }
 
-    /// Takes tokens into the list; with `trial` it only says which. Those that are in it stay as they are.
+    /// Adds tokens to the inventory and returns those that were skipped. Existing tokens are left
+    /// unchanged.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]: none is taken.
+    /// Fails if the write is rejected. Nothing is imported in that case.
     #[boxed]
     pub async fn import_tokens(
         &self,
@@ -215,10 +216,11 @@ impl MfaManager {
         Ok(skipped)
     }
 
-    /// The whole list, by serial number. Opens every token, so call it on a blocking thread.
+    /// Returns the inventory, sorted by serial number. Decrypts every token, so call it on a
+    /// blocking thread.
     ///
     /// # Errors
-    /// [`MfaReadError`]
+    /// Fails if a document is unreadable.
     pub fn list_tokens(&self) -> Result<Vec<TokenInventoryEntry>, MfaReadError> {
         let ids: Vec<DocumentId> = {
             let versions = self.documents.versions().read();
@@ -248,7 +250,8 @@ impl MfaManager {
         Ok(tokens)
     }
 
-    /// Who has a token. The record of the person decides, because people remove what they have themselves.
+    /// Returns the current holder. The user's record is authoritative, because users can remove a
+    /// token themselves.
     fn token_holder(&self, stored: &StoredToken) -> Result<Option<UserName>, MfaReadError> {
         if stored.user.as_str().is_empty() {
             return Ok(None);
@@ -270,10 +273,11 @@ impl MfaManager {
         Ok(stored.ok_or_else(|| TokenAssignmentError::Unknown(serial.trim().to_owned())))
     }
 
-    /// Gives a token to a person, beside what they have. Returns the person, as sessions name them.
+    /// Assigns a token to a user in addition to their other factors. Returns the user name as it
+    /// appears in sessions.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if a write is rejected.
     #[boxed]
     pub async fn assign_token(
         &self,
@@ -320,22 +324,22 @@ impl MfaManager {
         );
         let add = |record: &mut MfaRecord| {
             if !record.is_protected() {
-                // It may name whoever had the name before.
+                // The id may belong to a previous user of the name.
                 record.owner.clear();
             }
             record.add_totp(authenticator.clone())?;
-            // It led to the next factor, which is there.
+            // The user now has a factor, so the enrollment code is obsolete.
             record.enrollment_code = None;
             Ok::<_, TokenAssignmentError>(record.user.clone())
         };
         self.try_update(user, author, add).await
     }
 
-    /// Takes a token back from whoever has it. Returns the person. If they have nothing else, only a reset leads to the next
-    /// factor.
+    /// Removes a token from its holder and returns the user. If it was their last factor, enrolling
+    /// another requires a reset.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     #[boxed]
     pub async fn unassign_token(
         &self,
@@ -349,7 +353,7 @@ impl MfaManager {
         let Some(user) = self.token_holder(&stored)? else {
             return Ok(Err(TokenAssignmentError::Unassigned));
         };
-        // Nobody knows it, so only a reset leads to the next factor.
+        // An undisclosed, expired code blocks enrollment until the next reset.
         let unusable_code = EnrollmentCode {
             hash: RecoveryCode::new(&self.rng.bytes()).hash(&self.recovery_key(&user)),
             until: 0,
@@ -368,7 +372,7 @@ impl MfaManager {
         self.try_update(&user, author, remove).await
     }
 
-    /// Notes who has the tokens in a record that has just come under another name.
+    /// Updates the holder of each token in a record that has moved to another name.
     pub(super) async fn move_tokens(
         &self,
         record: &MfaRecord,
@@ -394,10 +398,10 @@ impl MfaManager {
         Ok(())
     }
 
-    /// Removes a token that nobody has from the list.
+    /// Deletes an unassigned token from the inventory.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the write is rejected.
     #[boxed]
     pub async fn delete_token(
         &self,
@@ -426,7 +430,8 @@ impl MfaManager {
             .await
     }
 
-    /// Without the quorum the clock of a token cannot change, so its code is used up as a value that outlives it.
+    /// Consumes a code without the quorum. The token's document cannot be updated then, so the step
+    /// is claimed for longer than the code is valid.
     async fn claim_token_step(
         &self,
         serial: &str,
@@ -455,7 +460,7 @@ impl MfaManager {
         }
     }
 
-    /// Judges the code of a token, which an app with the id `held_as` stands for, and uses it up.
+    /// Verifies and consumes the code of a hardware token.
     pub(super) async fn verify_token_code(
         &self,
         (serial, authenticator_id): (&str, &str),
@@ -478,7 +483,7 @@ impl MfaManager {
                 token.verify(&clock, input, now)
             })
         };
-        // Nearly all codes that are wrong end here, without a change.
+        // Rejects nearly all invalid codes without a write.
         if check(&stored) == TokenVerification::Invalid {
             return CodeVerification::Wrong;
         }
@@ -487,7 +492,7 @@ impl MfaManager {
             .as_ref()
             .filter(|_| *deciders != AcceptorSet::Voters)
         {
-            // The last step is claimed again, so that the same attempt wins twice.
+            // The last step is claimed again, so that a retry of the same attempt succeeds.
             let TokenVerification::Valid(clock) = token.verify(&stored.clock, input, now) else {
                 return CodeVerification::Wrong;
             };

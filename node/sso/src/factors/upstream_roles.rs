@@ -1,4 +1,5 @@
-//! The operator roles that IdPs have granted to a user. Only a login shows them, but the help desk must know them at any time.
+//! Stores the operator roles that external IdPs grant to a user. They are visible only at login,
+//! but the permission checks for the help desk need them at any time.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,7 +14,7 @@ use castor_user::UserName;
 /// For each IdP, the attributes and values of the last login that make the user an operator.
 pub type UpstreamRoles = BTreeMap<String, Vec<(String, String)>>;
 
-/// A release that does not know this document reads it as a record without factors.
+/// Older releases read this document as a record without factors.
 #[derive(Serialize, Deserialize)]
 struct UpstreamRolesDocument {
     #[serde(rename = "person")]
@@ -27,10 +28,10 @@ fn roles_document_id(user: &UserName) -> DocumentId {
 }
 
 impl MfaManager {
-    /// What is remembered of a user.
+    /// Returns the stored roles of a user.
     ///
     /// # Errors
-    /// This node cannot read it now.
+    /// Fails if the document is unreadable.
     pub fn upstream_roles(&self, user: &UserName) -> Result<UpstreamRoles, MfaReadError> {
         let (document, _) = self.read::<UpstreamRolesDocument>(&roles_document_id(user))?;
         Ok(document
@@ -38,10 +39,10 @@ impl MfaManager {
             .unwrap_or_default())
     }
 
-    /// Remembers what an IdP has granted at a login, in place of what it granted before.
+    /// Replaces the stored roles from `provider` with those of the latest login.
     ///
     /// # Errors
-    /// [`DocumentChangeError`]
+    /// Fails if the document is unreadable or the write is rejected.
     pub async fn store_upstream_roles(
         &self,
         user: &UserName,
@@ -61,7 +62,8 @@ impl MfaManager {
             upstream_roles: UpstreamRoles::new(),
         };
         let apply = |document: &mut UpstreamRolesDocument| {
-            // *Security*: a user whose name differs in case must not make the help desk forget an operator.
+            // *Security*: a user whose name differs only in case must not be able to erase an
+            // operator's roles.
             if granted.is_empty() && document.user != *user {
                 return Ok(());
             }

@@ -1,7 +1,8 @@
-//! What a mail says.
+//! Composes notification emails.
 //!
-//! *Security*: whoever has the password can choose the names of apps and keys, and what their browser says about itself. None of
-//! that is in a mail, which would carry their words under the name of the institution.
+//! *Security*: an attacker with the password controls the names of authenticators and the
+//! `User-Agent` header. Neither is quoted, so that the attacker's text is never sent in the
+//! institution's name.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,39 +18,38 @@ use castor_web::language::{LanguagePreferences, LocaleTag};
 use castor_web::pages::MailBody;
 use castor_web::{PageRenderer, agent};
 
-/// The attribute in which directories have a person's languages, as browsers send them.
+/// The directory attribute with a user's languages, in the syntax of `Accept-Language`.
 const LANGUAGE_ATTRIBUTE: &str = "preferredLanguage";
 
-/// What has happened to somebody's second factors.
+/// An event of which a user is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MfaEvent {
-    /// There is another one.
+    /// A factor was enrolled.
     Added(Factor),
-    /// A key works without the password.
+    /// A key can now be used without the password.
     PasskeyEnabled,
-    /// One was removed.
+    /// A factor was removed.
     Removed(Factor),
-    /// The help desk has removed all, and has given a pass for the next one.
+    /// The help desk removed all factors and issued an enrollment code.
     Reset,
-    /// The help desk has given a pass for the first factor.
+    /// The help desk issued an enrollment code for the first factor.
     EnrollmentCodeIssued,
-    /// The help desk has given a pass that stands for the factors for a day.
+    /// The help desk issued a bypass code.
     BypassCodeIssued,
-    /// There are new recovery codes.
+    /// New recovery codes were generated.
     RecoveryCodesGenerated,
     /// A recovery code was used.
     RecoveryCodeUsed {
-        /// How many are left.
+        /// The number of unused codes.
         remaining: usize,
     },
-    /// Somebody typed the right password and then wrong codes.
+    /// The correct password was followed by invalid codes.
     FailedAttempts,
-    /// Nothing: an operator tries out the settings.
+    /// An operator is testing the mail settings.
     Test,
 }
 
 impl MfaEvent {
-    /// For the audit record.
     pub(super) fn audit_name(self) -> String {
         let name = match self {
             Self::Added(factor) => return format!("{}_added", factor.names().slug),
@@ -65,7 +65,7 @@ impl MfaEvent {
         name.to_owned()
     }
 
-    /// The key of the subject among the texts.
+    /// Returns the message key of the subject line.
     fn subject_key(self) -> String {
         match self {
             Self::EnrollmentCodeIssued => "mail_pass".to_owned(),
@@ -74,14 +74,14 @@ impl MfaEvent {
     }
 }
 
-/// A mail without sender and receiver.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct MailContent {
     subject: String,
     body: String,
 }
 
-/// The languages for somebody, the best first. What the browser says comes last: it may be that of a thief.
+/// Returns the user's languages in order of preference. The browser's come last, because it may be
+/// an attacker's.
 pub(super) fn languages(
     config: &config::MailConfig,
     notification: &MfaNotification,
@@ -100,7 +100,7 @@ pub(super) fn languages(
     tags.chain(browser_languages.cloned()).collect()
 }
 
-/// Says what happened at `when`, in milliseconds since 1970.
+/// Renders the subject and the body. `time_ms` is the time of the event since the Unix epoch.
 pub(super) fn render(
     renderer: &PageRenderer,
     languages: &[LocaleTag],
@@ -166,7 +166,7 @@ fn paragraph(mut lines: Vec<String>) -> String {
     lines.join("\n")
 }
 
-/// Where the person can do something. None of these pages lets anybody in without the password.
+/// Returns the links to the help and account pages. None of them logs the user in.
 fn links(config: &Config, translate: &impl Fn(&str, &str, &str) -> String) -> Vec<String> {
     let help = &config.web.help;
     let account = config.http.public_url.as_ref();
@@ -187,7 +187,7 @@ fn links(config: &Config, translate: &impl Fn(&str, &str, &str) -> String) -> Ve
         .collect()
 }
 
-/// A name that stays in its line.
+/// Keeps a name from spanning several lines.
 fn strip_control_chars(name: &str) -> String {
     name.chars().filter(|c| !c.is_control()).collect()
 }
@@ -198,7 +198,8 @@ fn format_time(time: u64, zone: TimeZone) -> String {
 }
 
 impl MailContent {
-    /// The whole mail. `id` tells it from all others, also when it arrives twice.
+    /// Adds the headers. `id` becomes the `Message-ID`, which identifies the message even if it is
+    /// delivered twice.
     pub(super) fn into_message(
         self,
         config: &config::MailConfig,
@@ -211,7 +212,7 @@ impl MailContent {
         let mut from = from.0.clone();
         from.email = to_ascii_address(from.email);
         let id = format!("<{id:032x}@{}>", from.email.domain());
-        // Answers of absent people would go to nobody.
+        // Suppresses out-of-office replies.
         let auto_submitted = HeaderName::new_from_ascii_str("Auto-Submitted");
         Message::builder()
             .from(from)
@@ -229,7 +230,7 @@ impl MailContent {
     }
 }
 
-/// The address with its domain in ASCII, the form that every mail server takes: `jane@xn--mller-kva.example`.
+/// Converts the domain to ASCII, which every mail server accepts: `jane@xn--mller-kva.example`.
 fn to_ascii_address(address: Address) -> Address {
     if address.domain().is_ascii() {
         return address;

@@ -1,7 +1,7 @@
-//! The name with which a node introduces itself to the mail server.
+//! Finds the host name that a node sends in the SMTP `EHLO` command.
 //!
-//! Many servers refuse a name without a domain, and Debian gives most hosts such a name. So the full name is looked for where
-//! the programs of the system find it: in the file of hosts, then with the domains in which the system searches.
+//! Many servers reject unqualified names, which most Debian hosts have. The fully qualified name is
+//! found as other programs find it: in `/etc/hosts`, and then with the resolver's search domains.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use lettre::transport::smtp::extension::ClientId;
 
 use castor_config::{Config, HostName};
 
-/// Time for one look-up of a name. Each mail waits for it.
+/// Applies to each DNS lookup, which delays every message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most domains that are tried, as many as the resolver of the system takes.
+/// The same limit as in the system resolver.
 const MAX_SEARCH_DOMAINS: usize = 6;
 
-/// The name that the configuration gives, else the full name of the host, else the host in `http.public_url`.
+/// Returns the configured name, or else the host's fully qualified name, or else the host of
+/// `http.public_url`.
 pub(super) async fn find(config: &Config) -> ClientId {
     if let Some(name) = &config.mail.own_name {
         return ClientId::Domain(name.0.clone());
@@ -55,13 +56,13 @@ async fn host_fqdn() -> Option<String> {
     None
 }
 
-/// A full name that means this host to others, too.
+/// Accepts a fully qualified name, unless it refers to localhost.
 fn parse_fqdn(name: &str) -> Option<String> {
     let name = HostName::parse(name)?.0;
     (!name.starts_with("localhost.")).then_some(name)
 }
 
-/// The full name beside the short one in the text of `/etc/hosts`.
+/// Finds the fully qualified name on the line of `/etc/hosts` that has `short_name`.
 fn find_in_hosts(text: &str, short_name: &str) -> Option<String> {
     text.lines().find_map(|line| {
         let line = line.split('#').next().unwrap_or_default();
@@ -73,7 +74,8 @@ fn find_in_hosts(text: &str, short_name: &str) -> Option<String> {
     })
 }
 
-/// The domains in the text of `/etc/resolv.conf`. As for the resolver, the last line counts.
+/// Parses the search domains in `/etc/resolv.conf`. As in the resolver, the last line takes
+/// precedence.
 fn search_domains(text: &str) -> Vec<&str> {
     let lines = text.lines().rev();
     let mut lines = lines.filter_map(|line| {

@@ -1,11 +1,12 @@
-//! Tells people by mail what happens to their second factors.
+//! Sends email notifications about changes to a user's second factors. Disabled unless
+//! `mail.server` is set.
 //!
-//! Promises: nobody waits for a mail; an event makes one mail, and its failure has an audit event; a mail has no code, no pass,
-//! no link that signs in, and no text that a stranger has chosen. Without `mail.server` nothing happens.
+//! Messages are sent in the background, one per event, and failures are audited. A message never
+//! contains a code, a login link, or text that an attacker could choose.
 //!
-//! [`content`] has what a mail says, [`queue`] the places where it waits, [`smtp`] takes it to the server, under the name that
-//! [`ehlo_name`] finds. The caller decides
-//! whether another node tells the person.
+//! [`content`] composes a message, [`queue`] limits the pending ones, [`smtp`] sends them, and
+//! [`ehlo_name`] finds the host name for the SMTP greeting. The caller makes sure that only one
+//! node sends a notification.
 
 mod content;
 mod ehlo_name;
@@ -35,9 +36,8 @@ use castor_web::language::LocaleTag;
 pub use content::MfaEvent;
 use queue::{MailQueue, MailQueueFullError};
 
-/// Most connections to the server at the same time.
 const MAX_CONNECTIONS: usize = 4;
-/// How long to wait before each further attempt. A server that does not know the sender may want to be asked again after five
+/// The delay before each retry. A server that uses greylisting may expect a retry after five
 /// minutes.
 pub const RETRY_DELAYS: [Duration; 4] = [
     Duration::from_secs(10),
@@ -46,7 +46,7 @@ pub const RETRY_DELAYS: [Duration; 4] = [
     Duration::from_secs(900),
 ];
 
-/// What becomes of mails, as the metric has it.
+/// The values of the `outcome` label.
 const OUTCOMES: [&str; 7] = [
     "sent",
     "retried",
@@ -57,25 +57,25 @@ const OUTCOMES: [&str; 7] = [
     "too_many",
 ];
 
-/// Something that a person has to know.
+/// A notification to a user about an MFA event.
 #[derive(Clone, Debug)]
 pub struct MfaNotification {
-    /// What has happened.
+    /// The event to report.
     pub event: MfaEvent,
-    /// The person, as sessions name them.
+    /// The user name as it appears in sessions.
     pub user: UserName,
-    /// The attributes that the person signed in with; empty if somebody else did this.
+    /// The attributes from the user's login. Empty if the user did not cause the event.
     pub attributes: Vec<(String, Vec<String>)>,
-    /// Where the person, or who pretends to be them, was at that time; `None` if somebody else did this.
+    /// The request that was made in the user's name, or `None` if the user did not cause the event.
     pub origin: Option<NotificationOrigin>,
 }
 
-/// A request that has changed something.
+/// The request that caused a notification.
 #[derive(Clone, Debug)]
 pub struct NotificationOrigin {
     /// Address of the client.
     pub address: Option<IpAddr>,
-    /// What the browser says about itself.
+    /// The `User-Agent` header.
     pub user_agent: String,
     /// The languages of the browser, the preferred one first.
     pub languages: Vec<LocaleTag>,
@@ -83,42 +83,42 @@ pub struct NotificationOrigin {
     pub request_id: String,
 }
 
-/// What mail needs.
+/// The components that the mailer uses.
 #[derive(Debug)]
 pub struct MailerDependencies {
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
-    /// The texts.
+    /// Provides messages and templates.
     pub web: Arc<Web>,
-    /// Finds the address of somebody who has not signed in.
+    /// Used to look up the address of a user who is not logged in.
     pub sources: AuthenticatorChain,
-    /// Knows the date.
+    /// Provides the current time.
     pub tickets: Tickets,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
-    /// Makes the ids of mails.
+    /// Generates message ids.
     pub rng: Rng,
 }
 
-/// Why a mail did not reach the server.
+/// An error from submitting a message to the SMTP server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SendMailError {
-    /// For the audit record: it may have the address.
+    /// Meant for the audit log, because it may contain the email address.
     message: String,
     kind: SendFailureKind,
 }
 
-/// What a failure is about.
+/// Determines whether a message is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendFailureKind {
-    /// Another attempt may succeed, perhaps after somebody has mended something.
+    /// A retry may succeed, possibly after an operator has fixed the cause.
     Transient,
-    /// Another attempt would have the same end.
+    /// A retry would fail again.
     Permanent,
-    /// The same, because the server takes no mail for this address.
+    /// The server permanently rejects this address.
     RecipientRejected,
-    /// The whole mail was sent, and no answer came: another attempt may bring it twice.
+    /// The message was transmitted but not acknowledged, so a retry may deliver it twice.
     Unconfirmed,
 }
 
@@ -149,14 +149,14 @@ struct MailerInner {
     deps: MailerDependencies,
     queue: Arc<MailQueue>,
     connections: Semaphore,
-    /// When the node stops, the moment at which it waits no longer.
+    /// The deadline for pending messages, set when the node shuts down.
     shutdown: watch::Sender<Option<Instant>>,
     retry_delays: &'static [Duration],
     outcomes: IntCounterVec,
     queued: IntGauge,
 }
 
-/// Sends mail; cheap to clone.
+/// Sends email notifications. Cheap to clone.
 #[derive(Clone)]
 pub struct Mailer(Arc<MailerInner>);
 
@@ -167,10 +167,10 @@ impl std::fmt::Debug for Mailer {
 }
 
 impl Mailer {
-    /// Counts the mails in `registry`, and tries again after these pauses.
+    /// Creates a mailer and registers its metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn new(
         deps: MailerDependencies,
         registry: &Registry,
@@ -201,7 +201,8 @@ impl Mailer {
         })))
     }
 
-    /// Tells a person, unless `is_ours` says that another node does, or that there is no reason. Never waits.
+    /// Sends a notification in the background. `should_send` resolves to false if it is not due, or
+    /// if another node sends it.
     pub fn notify(
         &self,
         mut notification: MfaNotification,
@@ -233,10 +234,10 @@ impl Mailer {
         });
     }
 
-    /// Sends a mail to this address and waits for the answer of the server. Returns the name of the server.
+    /// Sends a test message, waits until the server accepts it, and returns the name of the server.
     ///
     /// # Errors
-    /// Why the mail was not sent.
+    /// Fails if the address is invalid, no server is configured, or the message is not accepted.
     #[boxed]
     pub async fn send_test(&self, address: &str) -> Result<String, SendMailError> {
         let to = address.parse::<Address>();
@@ -259,12 +260,13 @@ impl Mailer {
         Ok(server.to_string())
     }
 
-    /// Waits at most `limit` for the mails that are left. The audit record has those that the server does not take by then.
+    /// Waits up to `timeout` for pending messages. Those that are still unsent are recorded in the
+    /// audit log.
     pub async fn drain(&self, timeout: Duration) {
         let inner = &self.0;
         let deadline = clock::timer_now() + timeout;
         inner.shutdown.send_replace(Some(deadline));
-        // A little longer, for the audit record.
+        // Leave time to write the audit events.
         let deadline = deadline + Duration::from_millis(200);
         if !inner.queue.wait_until_empty(deadline).await {
             // Log reference: logins/mail
@@ -295,8 +297,9 @@ impl Mailer {
         }
     }
 
-    /// The address of a person: among the attributes of the session, or where the accounts are. The notice then has the
-    /// attributes from there, since they also tell the language.
+    /// Finds the user's address in the session attributes, or else in the authentication sources. A
+    /// lookup replaces the attributes of the notification, because they also determine the
+    /// language.
     async fn find_address(&self, notification: &mut MfaNotification) -> Option<Address> {
         let deps = &self.0.deps;
         let attribute = deps.config.load().mail.attribute.clone();
@@ -330,7 +333,7 @@ impl Mailer {
         content.into_message(&config.mail, to, id, time_ms)
     }
 
-    /// Tries until the server takes the mail, or refuses it for good.
+    /// Sends a message, retrying after transient failures.
     async fn deliver(&self, message: &Message) -> Result<(), SendMailError> {
         let inner = &self.0;
         let mut retry_delays = inner.retry_delays.iter();
@@ -347,7 +350,7 @@ impl Mailer {
             };
             let error = match result {
                 Err(error) if error.kind == SendFailureKind::Transient => error,
-                // Once more, and no further: the person gets the mail twice at most.
+                // Retry only once, so that the user gets at most two copies.
                 Err(error)
                     if error.kind == SendFailureKind::Unconfirmed
                         && std::mem::take(&mut may_repeat) =>
@@ -366,12 +369,11 @@ impl Mailer {
             inner.outcomes.with_label_values(&["retried"]).inc();
             let mut shutdown = inner.shutdown.subscribe();
             let shutdown_started = shutdown.wait_for(Option::is_some);
-            // The last attempt comes at once when the node stops.
+            // On shutdown, make the last attempt immediately.
             let _ = tokio::time::timeout(*delay, shutdown_started).await;
         }
     }
 
-    /// Ends when the node waits no longer.
     async fn wait_for_shutdown_deadline(&self) {
         let mut shutdown = self.0.shutdown.subscribe();
         let deadline = shutdown.wait_for(Option::is_some).await;
@@ -382,7 +384,7 @@ impl Mailer {
         }
     }
 
-    /// Records that a mail has no place to wait.
+    /// Records a notification that did not fit into the queue.
     fn record_dropped(&self, notification: &MfaNotification, error: MailQueueFullError) {
         let outcome = match error {
             MailQueueFullError::Total => "dropped",
@@ -391,7 +393,7 @@ impl Mailer {
         self.record_outcome(notification, outcome, &error.to_string());
     }
 
-    /// Records what became of a notice.
+    /// Records the outcome in the metric and the audit log.
     fn record_outcome(&self, notification: &MfaNotification, outcome: &str, detail: &str) {
         let inner = &self.0;
         inner.outcomes.with_label_values(&[outcome]).inc();
@@ -418,7 +420,6 @@ impl Mailer {
     }
 }
 
-/// The first value of an attribute.
 fn first_value<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a str> {
     let mut attributes = attributes.iter();
     let (_, values) = attributes.find(|(key, _)| key.eq_ignore_ascii_case(name))?;

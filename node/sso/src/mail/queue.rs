@@ -1,7 +1,7 @@
-//! The mails that wait for the server: how many there may be, and how many to one person.
+//! Limits the number of pending messages, in total and per user.
 //!
-//! Promises: nobody can take the places of all others, for example by making new recovery codes again and again while the
-//! server puts their mail off.
+//! The limit per user keeps one user from filling the queue, for example by regenerating recovery
+//! codes while the server defers their mail.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,34 +10,29 @@ use castor_user::UserKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// Most mails that wait for the server.
 const MAX_QUEUED: u32 = 1_000;
-/// Most of them to one person.
 const MAX_QUEUED_PER_USER: usize = 5;
-/// Most notices of which the nodes decide at the same time whether they become a mail. That takes a moment.
+/// Limits the notifications for which the cluster is still deciding whether this node sends them.
 const MAX_UNDECIDED: u32 = 1_000;
 
-/// Why a mail cannot wait.
+/// The limit that prevented a message from being queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum MailQueueFullError {
-    /// For anybody.
     #[error("too many mails are waiting for the mail server")]
     Total,
-    /// For this person.
     #[error("{MAX_QUEUED_PER_USER} other mails to this user are waiting for the mail server")]
     PerUser,
 }
 
-/// The places.
 #[derive(Debug)]
 pub(super) struct MailQueue {
     undecided: Arc<Semaphore>,
     slots: Arc<Semaphore>,
-    /// The number of places that somebody has.
+    /// The number of slots that each user occupies.
     per_user: Mutex<HashMap<UserKey, usize>>,
 }
 
-/// The place of a mail, until it is dropped.
+/// A slot in the queue, which is released on drop.
 #[derive(Debug)]
 pub(super) struct QueuedMail {
     queue: Arc<MailQueue>,
@@ -54,13 +49,13 @@ impl MailQueue {
         })
     }
 
-    /// What a notice holds until it is decided whether it becomes a mail.
+    /// Returns a permit to hold while deciding whether a notification is sent.
     pub(super) fn begin_decision(&self) -> Result<OwnedSemaphorePermit, MailQueueFullError> {
         let permit = Arc::clone(&self.undecided).try_acquire_owned();
         permit.map_err(|_| MailQueueFullError::Total)
     }
 
-    /// A place for a mail to this person.
+    /// Reserves a slot for a message to `user`.
     pub(super) fn reserve(self: &Arc<Self>, user: &str) -> Result<QueuedMail, MailQueueFullError> {
         let user = UserKey::new(user);
         let mut per_user = self.per_user.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,10 +73,11 @@ impl MailQueue {
         })
     }
 
-    /// Waits until nothing is left. Returns false if that takes longer than until `end`.
+    /// Returns false if the queue is not empty by `deadline`.
     pub(super) async fn wait_until_empty(&self, deadline: Instant) -> bool {
         let drained = async {
-            // A notice that becomes a mail has its place before it gives this back.
+            // The order matters: a notification reserves its slot before it releases its decision
+            // permit.
             drop(self.undecided.acquire_many(MAX_UNDECIDED).await);
             drop(self.slots.acquire_many(MAX_QUEUED).await);
         };

@@ -1,4 +1,4 @@
-//! Takes a mail to the server.
+//! Submits a message to the SMTP server.
 
 use std::error::Error as _;
 use std::net::SocketAddr;
@@ -19,11 +19,10 @@ use super::{SendFailureKind, SendMailError, ehlo_name};
 use castor_config::source::read_bounded;
 use castor_config::{Config, MailConfig, MailSecurity, MailServer};
 
-/// Time for the answer to a whole mail, as RFC 5321 demands: filters may look at the mail first. A client that gives up earlier
-/// and tries again makes the server deliver the mail several times.
+/// The timeout that RFC 5321 requires for the reply to the message data, which filters may inspect
+/// first. A client that gives up earlier and retries causes duplicate deliveries.
 const DATA_REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What a connection needs.
 struct SmtpParameters {
     server: MailServer,
     tls: Option<TlsParameters>,
@@ -31,17 +30,17 @@ struct SmtpParameters {
     ehlo_name: ClientId,
 }
 
-/// Sends a mail over a connection of its own.
+/// Sends a message over a new connection.
 ///
 /// # Errors
-/// Why the server has not taken it.
+/// Fails if the server is unreachable or does not accept the message.
 pub(super) async fn send(config: &Config, message: Message) -> Result<(), SendMailError> {
     let Some(server) = config.mail.server.clone() else {
         return Err(SendMailError::permanent("mail.server is not set any more"));
     };
     let server_name = server.to_string();
     let (settings, client_id) = (config.mail.clone(), ehlo_name::find(config).await);
-    // It reads files.
+    // Loading the parameters reads files.
     let params = tokio::task::spawn_blocking(move || load_parameters(&settings, server, client_id));
     let params = params
         .await
@@ -55,7 +54,7 @@ pub(super) async fn send(config: &Config, message: Message) -> Result<(), SendMa
         Ok(Err(error)) => Err(error),
         Ok(Ok(mut connection)) => {
             let result = send_data(&mut connection, &message, DATA_REPLY_TIMEOUT).await;
-            // The server has answered, so a slow farewell changes nothing.
+            // The result is already known, so close the connection in the background.
             tokio::spawn(async move { tokio::time::timeout(timeout, connection.abort()).await });
             result
         }
@@ -66,7 +65,7 @@ pub(super) async fn send(config: &Config, message: Message) -> Result<(), SendMa
     })
 }
 
-/// Connects, and asks whether the server takes a mail for this recipient.
+/// Connects, authenticates and sends the envelope.
 async fn begin_transaction(
     params: SmtpParameters,
     timeout: Duration,
@@ -93,7 +92,8 @@ async fn begin_transaction(
     Ok(connection)
 }
 
-/// Connects to the first address that answers, so that a silent one costs only a moment.
+/// Connects to the first address that responds, so that an unresponsive one causes only a short
+/// delay.
 async fn connect(
     resolved: &[SocketAddr],
     timeout: Duration,
@@ -115,7 +115,7 @@ async fn connect(
     addresses::race(resolved, timeout, connect).await
 }
 
-/// Sends the mail itself. Without an answer nobody knows whether the server has taken it.
+/// Sends the message data. Without a reply, it is unknown whether the server accepted the message.
 async fn send_data(
     connection: &mut AsyncSmtpConnection,
     message: &Message,
@@ -134,7 +134,8 @@ async fn send_data(
     }
 }
 
-/// Names the sender and the recipient one after the other, because only the second answer is about the recipient.
+/// Sends `MAIL`, `RCPT` and `DATA` one at a time, because only the reply to `RCPT` concerns the
+/// recipient.
 async fn send_envelope(
     connection: &mut AsyncSmtpConnection,
     message: &Message,
@@ -175,20 +176,19 @@ impl From<Error> for SendMailError {
     }
 }
 
-/// What an answer of the server means. `to_recipient` says that it answers to the address of the recipient.
 fn classify_error(error: &Error, is_rcpt_reply: bool) -> SendMailError {
     let reply = error.source().map(ToString::to_string).unwrap_or_default();
     let code = error.status().filter(|_| is_rcpt_reply).map(u16::from);
-    // Other refusals are about Castor, and somebody may mend that.
+    // Other rejections concern Castor's setup, which an operator may fix before the next attempt.
     match error.is_permanent() && is_recipient_rejection(&reply, code) {
         true => SendMailError::recipient_rejected(error.to_string()),
         false => SendMailError::transient(error.to_string()),
     }
 }
 
-/// Whether a server refuses for good because of the recipient. Most servers say so with an enhanced status code (RFC 3463).
-/// Without one the basic `code` counts, which is there only if the server answers to the address of the recipient, and words that
-/// mean a person: some servers refuse the sender, or everything, at this point.
+/// Returns whether a permanent rejection concerns the recipient. Most servers indicate this with an
+/// enhanced status code (RFC 3463). Otherwise both the basic `code` of the `RCPT` reply and the
+/// text must point to the recipient, because some servers also reject the sender at that stage.
 fn is_recipient_rejection(reply: &str, code: Option<u16>) -> bool {
     let mut words = reply.split_whitespace();
     let status = words.find_map(parse_enhanced_status);
@@ -196,7 +196,7 @@ fn is_recipient_rejection(reply: &str, code: Option<u16>) -> bool {
     let mentions = |words: &[&str]| words.iter().any(|word| reply.contains(word));
     let concerns_sender = mentions(&["relay", "sender", "authenticat"]);
     match status {
-        // These two are about the address of the sender.
+        // These two codes concern the sender's address.
         Some(("1", "7" | "8")) => false,
         Some(("1", "0")) => !concerns_sender,
         Some((subject, _)) => matches!(subject, "1" | "2"),
@@ -207,7 +207,8 @@ fn is_recipient_rejection(reply: &str, code: Option<u16>) -> bool {
     }
 }
 
-/// The subject and the detail of an enhanced status code, which some servers write at the end: `(#5.1.1)`.
+/// Returns the subject and detail of an enhanced status code. Some servers append it in the form
+/// `(#5.1.1)`.
 fn parse_enhanced_status(word: &str) -> Option<(&str, &str)> {
     let code = word.trim_matches(['(', '#', ')']).strip_prefix("5.")?;
     let (subject, detail) = code.split_once('.')?;
@@ -215,7 +216,7 @@ fn parse_enhanced_status(word: &str) -> Option<(&str, &str)> {
     (is_number(subject) && is_number(detail)).then_some((subject, detail))
 }
 
-/// Reads what the configuration names.
+/// Reads the CA file and the password file.
 fn load_parameters(
     config: &MailConfig,
     server: MailServer,
@@ -266,7 +267,7 @@ mod tests {
 
     #[tokio::test]
     async fn unresponsive_address_is_skipped() {
-        // Its queue is full, so it answers no further connection.
+        // A listener with a full backlog does not respond to further connections.
         let silent = TcpSocket::new_v4().unwrap();
         silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let silent = silent.listen(0).unwrap();

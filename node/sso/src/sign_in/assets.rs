@@ -1,4 +1,4 @@
-//! `/assets/{name}`: style sheets and pictures of the pages.
+//! Serves style sheets and images at `/assets/{name}`.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const CACHE_IMMUTABLE: HeaderValue =
     HeaderValue::from_static("public, max-age=31536000, immutable");
 pub(crate) const CACHE_REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// Serves an asset. A node that is not ready does so too, for the page that says this.
+/// Serves an asset, even if the node is not ready, because the error page needs assets too.
 pub async fn get(
     State(sso): State<Arc<Sso>>,
     Extension(client): Extension<ClientInfo>,
@@ -58,7 +58,7 @@ pub async fn get(
     response
 }
 
-/// Whether the client has what this tag stands for.
+/// Returns whether `If-None-Match` lists the entity tag.
 pub(crate) fn matches_etag(request: &HeaderMap, etag: &str) -> bool {
     request.get_all(header::IF_NONE_MATCH).iter().any(|value| {
         let tags = value.to_str().unwrap_or_default();

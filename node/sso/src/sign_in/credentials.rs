@@ -16,40 +16,40 @@ use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_user::{Account, AccountId, User};
 use castor_web::pages::AccountProblem;
 
-/// The result of a check of credentials.
+/// The result of verifying a user name and password.
 #[expect(
     clippy::large_enum_variant,
     reason = "it is returned once, and never stored"
 )]
 pub(crate) enum CredentialResult {
-    /// The credentials are right.
+    /// The credentials are valid.
     Accepted {
         principal: User,
         /// Name of the handler that accepted them.
         handler: &'static str,
-        /// A notice about the person's password.
+        /// A warning that the password expires soon.
         notice: Option<ExpiryWarning>,
         start: LoginStart,
     },
     /// No handler accepts the credentials, or they are malformed.
     Rejected,
-    /// The credentials are right, but something is wrong with the account.
+    /// The credentials are valid, but the state of the account prevents a login.
     AccountUnusable {
-        /// The problem.
         rejection: AuthnRejection,
         /// Whether a new password solves the problem, and can be set here.
         can_change: bool,
     },
     /// The user name or the password is missing.
     Missing,
-    /// Too many sign-ins have failed, so the password was not checked.
+    /// Too many logins have failed, so the password was not checked.
     Throttled(Throttled),
-    /// No decision is possible now.
+    /// The credentials cannot be verified at the moment.
     Unavailable,
 }
 
 impl RequestContext<'_> {
-    /// Checks a user name and a password for the application `at`, and records the result.
+    /// Verifies a user name and password, and audits the result. `service` is used only for the
+    /// audit log.
     pub(crate) async fn verify_credentials(
         &self,
         username: &str,
@@ -108,7 +108,8 @@ impl RequestContext<'_> {
                 }
             }
             AuthnOutcome::Rejected(rejection) => {
-                // Counts before the answer, so that no client can try again before its failure counts.
+                // Count the failure before responding, so that a client cannot retry ahead of the
+                // throttle.
                 attempt.record_failure().await;
                 self.record_refusal(username, rejection, service).await;
                 CredentialResult::Rejected
@@ -136,7 +137,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Records a right password, and returns the user for a session.
+    /// Audits a successful authentication and builds the principal for the session.
     fn accept_account(
         &self,
         principal: Account,
@@ -192,7 +193,7 @@ impl RequestContext<'_> {
         );
     }
 
-    /// Records a refusal. A problem with the account also has an event of its own.
+    /// Audits a rejection. An unusable account gets an additional event.
     async fn record_refusal(
         &self,
         username: &str,
@@ -203,7 +204,7 @@ impl RequestContext<'_> {
             self.sso.throttle.remember_name(username);
         }
         let audit_name = self.sso.throttle.loggable_name(username).await;
-        // *Security*: looked up for every name alike, so that the time does not tell who is known.
+        // *Security*: done for every name, so that timing does not reveal which users exist.
         let is_missing = self.sso.authn.is_bulk_removed(username);
         let reason = match rejection {
             AuthnRejection::UnknownUser if is_missing => RefusalReason::MissingFromUsersFile,
@@ -234,8 +235,8 @@ impl RequestContext<'_> {
         self.audit(action, Some(&audit_name), "sign-in");
     }
 
-    /// Changes a password, with the throttle and the audit events of a sign-in. An attacker therefore gets no
-    /// additional guesses here.
+    /// Changes a password. It is throttled and audited like a login, so it gives an attacker no
+    /// additional guesses.
     pub(crate) async fn change_password(
         &self,
         username: &str,
@@ -276,7 +277,7 @@ impl RequestContext<'_> {
                 let message = format!("{violation:?}");
                 self.audit(AuditAction::PasswordNotChanged, Some(&audit_name), message);
             }
-            // The old password was right.
+            // The old password was correct.
             PasswordChangeOutcome::Unsupported => attempt.record_success().await,
             PasswordChangeOutcome::Unavailable => {}
         }
@@ -309,7 +310,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// What the page says about the state of an account.
+/// Returns the account state that the login page displays.
 pub(super) fn account_state(rejection: AuthnRejection) -> AccountProblem {
     match rejection {
         AuthnRejection::PasswordExpired => AccountProblem::PasswordExpired,
@@ -346,7 +347,7 @@ pub(super) fn audit_reason(rejection: AuthnRejection) -> RefusalReason {
     }
 }
 
-/// Problems with a new password that can be found without a handler.
+/// Applies the checks of a new password that need no authentication source.
 fn find_password_violation(old: &str, new: &str) -> Option<PasswordViolation> {
     if new.is_empty() {
         Some(PasswordViolation::TooShort)

@@ -1,4 +1,4 @@
-//! Tells people by mail what a request has done to their second factors.
+//! Sends email notifications for the MFA events of a request.
 
 use http::header;
 
@@ -7,14 +7,13 @@ use crate::factors::{CodeVerification, MfaRecord};
 use crate::mail::{MfaEvent, MfaNotification, NotificationOrigin};
 use castor_user::UserName;
 
-/// Most letters of what a browser says about itself that are looked at.
 const MAX_USER_AGENT_CHARS: usize = 500;
 
 /// Attributes, each with its values.
 type Attributes = [(String, Vec<String>)];
 
 impl RequestContext<'_> {
-    /// Tells a person with these attributes, and does not wait. `event` is the same when the request is sent again.
+    /// Queues a notification. `event_id` must stay the same when the request is retried.
     pub fn notify_user(
         &self,
         (user, attributes): (&UserName, &Attributes),
@@ -26,7 +25,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The same after a code was judged, if the person has to know of it: a recovery code was used, or somebody guesses.
+    /// Notifies the user if a recovery code was used, or if invalid codes suggest an attack.
     pub(super) fn notify_code_result(
         &self,
         (record, attributes): (&MfaRecord, &Attributes),

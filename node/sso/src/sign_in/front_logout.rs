@@ -1,11 +1,12 @@
-//! After a logout, takes the browser round the applications that only it can tell.
+//! Front-channel logout by a chain of redirects.
 //!
-//! Such an application knows people by a cookie, which browsers send only when the person goes there. So the browser goes
-//! to one after the other, and each sends it back to [`SAML_REDIRECT_SLO`]. The rest of the round is a transient ticket,
-//! so any node can go on. Its id is in a cookie, because not every application returns what came with the request.
+//! Some services identify the user by a cookie that browsers send only on navigation. The browser
+//! therefore visits them in turn, and each redirects it back to [`SAML_REDIRECT_SLO`]. The state of
+//! the chain is a transient ticket, so any node can continue it. The ticket id is kept in a cookie,
+//! because not every service returns the state that came with the request.
 //!
-//! Messages are written when their turn comes: all together would not fit into the ticket, and the last ones would be too
-//! old.
+//! Each logout request is built just before it is sent. Together they would not fit into the
+//! ticket, and the last ones would expire.
 
 use std::time::Duration;
 
@@ -23,57 +24,59 @@ use castor_web::cookies;
 use castor_web::pages::{ErrorPageKind, ProviderSession};
 use castor_web::paths::SAML_REDIRECT_SLO;
 
-/// How long an application may keep the browser.
+/// How long a service may take to redirect the browser back.
 const STATE_LIFETIME: Duration = Duration::from_secs(600);
-/// Name of the property with the rest of the round.
+/// The ticket property that holds the serialized chain.
 const STATE_PROPERTY: &str = "rest";
 
-/// A place on the way of the browser.
+/// One step of the redirect chain.
 #[derive(Debug, Clone)]
 pub struct LogoutHop {
     pub url: String,
-    /// Name of the application.
+    /// The name of the service.
     pub name: String,
-    /// Fields of the form that the browser posts there. Without any, it is a redirect.
+    /// The fields of the form to post. If empty, the browser is redirected.
     pub form: Vec<(String, String)>,
 }
 
-/// Where the browser stays.
+/// Where the browser goes at the end of a logout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum LogoutDestination {
-    /// A redirect leads there.
+    /// A redirect to this URL.
     Url(String),
-    /// At the application that asked for the logout, which gets an answer.
+    /// A logout response to the service that requested the logout.
     #[serde(rename = "Errand")]
     Response(String),
 }
 
-/// The rest of a round.
+/// The state of a redirect chain.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct FrontChannelLogout {
-    /// Names of the applications that are left, each with the errand there.
+    /// The name of each remaining service, and the serialized task from which its protocol builds
+    /// the logout request.
     #[serde(rename = "left")]
     remaining: Vec<(String, String)>,
-    /// Without it, the browser returns to a page that says that the person is signed out.
+    /// If `None`, the chain ends at the logout page.
     #[serde(rename = "last")]
     destination: Option<LogoutDestination>,
-    /// Some nodes do not know yet that the session has ended.
+    /// Whether the end of the session has not reached all nodes.
     partial: bool,
-    /// Some applications do not know it.
+    /// Whether some services were not notified.
     #[serde(rename = "untold")]
     has_undelivered: bool,
-    /// All that are not on this round have confirmed the logout.
+    /// Whether all services outside the chain have confirmed the logout.
     #[serde(default)]
     confirmed: bool,
-    /// Names of the applications where the browser has been.
+    /// The names of the services that the browser has visited.
     visited: Vec<String>,
-    /// The session of the person at their provider.
+    /// The user's session at the external IdP.
     #[serde(default)]
     upstream: Option<ProviderSession>,
 }
 
 impl RequestContext<'_> {
-    /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
+    /// Builds the response to a logout. The browser notifies front-channel services, and then goes
+    /// to `destination` or the logout page.
     #[boxed]
     pub async fn respond_to_logout(
         &self,
@@ -91,7 +94,8 @@ impl RequestContext<'_> {
         mut outcome: LogoutOutcome,
         destination: Option<LogoutDestination>,
     ) -> Response {
-        // Programs, and browsers that go elsewhere, read no page, and so need not wait for its text.
+        // Wait for confirmations only if a page will display them, which excludes API clients and
+        // redirects.
         let accept = self.headers.get(http::header::ACCEPT);
         let wants_html = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
         let receipt = std::mem::take(&mut outcome.confirmation);
@@ -115,7 +119,8 @@ impl RequestContext<'_> {
         if outcome.front.is_empty() && !is_finished {
             return self.advance_logout_chain(chain).await;
         }
-        // The page tells the others by pictures, and then goes on.
+        // The logout page notifies the other services through embedded requests, and then
+        // continues.
         match &chain.destination {
             _ if is_finished => {
                 outcome.confirmed = chain.confirmed;
@@ -136,14 +141,15 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Goes on when an application has sent the browser back. `is_told` is false if it says that it did not sign the person
-    /// out.
+    /// Continues the chain when a service has redirected the browser back. `succeeded` is false if
+    /// it reported a failure.
     #[boxed]
     pub async fn continue_logout(&self, succeeded: bool) -> Response {
         self.resume_logout_chain(succeeded, None).await
     }
 
-    /// The same after the person's provider. `still` says that it did not sign them out.
+    /// Continues the chain after the external IdP. `active_upstream` is set if its session did not
+    /// end.
     pub(super) async fn continue_logout_after_upstream(
         &self,
         active_upstream: Option<ProviderSession>,
@@ -195,7 +201,7 @@ impl RequestContext<'_> {
         while !chain.remaining.is_empty() {
             let (name, task) = chain.remaining.remove(0);
             let Some(hop) = self.resolve_logout_hop(&task, false) else {
-                // Its metadata may have ended meanwhile.
+                // The metadata of the service may have expired in the meantime.
                 tracing::warn!(application = name, "logout request not delivered");
                 chain.has_undelivered = true;
                 continue;
@@ -283,7 +289,8 @@ impl RequestContext<'_> {
         self.sso.tickets.store_state(state, STATE_LIFETIME).await
     }
 
-    /// A page with links to the applications, which reach some of them.
+    /// Falls back to a page with logout links if the chain cannot be stored. Services that need a
+    /// POST are omitted.
     fn render_logout_links(
         &self,
         mut outcome: LogoutOutcome,

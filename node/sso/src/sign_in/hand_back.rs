@@ -1,13 +1,14 @@
-//! Hands a request back to the reverse proxy, if the proxy has said that it will ask the other nodes.
+//! Hands a request back to the reverse proxy, if the proxy has announced that it will retry on
+//! other nodes.
 //!
-//! The proxy names the status in the header `Castor-Hand-Back`, and leaves the header out in its last attempt. A client
-//! that sends it past a proxy only gets a worse answer for itself.
+//! The proxy specifies the status in the `Castor-Hand-Back` header, and omits the header in its
+//! last attempt. A client that forges the header only affects its own response.
 //!
-//! Another node may reach a hook or a password source that this one cannot. The proxy may return to a node several times, so a
-//! node remembers the failure and does not repeat the call.
+//! Another node may reach a hook or a password source that this one cannot. The proxy may return to
+//! a node several times, so a node remembers the failure and does not repeat the call.
 //!
-//! With `Castor-Defer`, the proxy says that its timeout is too short for the hook, and that it repeats the request with a longer
-//! one after status 425.
+//! With `Castor-Defer`, the proxy indicates that its timeout is too short for the hook, and that it
+//! will repeat the request with a longer one after status 425.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use super::request::RequestContext;
 
 const HEADER: &str = "castor-hand-back";
 const DEFER_HEADER: &str = "castor-defer";
-/// How long a node remembers what happened to a request, and for how many.
+/// How long a node remembers what happened to a request.
 const NOTE_TTL: Duration = Duration::from_secs(30);
 const MAX_NOTES: u64 = 10_000;
 
@@ -38,7 +39,8 @@ pub(super) enum ExternalDependency {
     OptionalHook,
     /// A source that checks a password.
     Password,
-    /// A source that looks up an account. Another node may reach it, and asking is harmless.
+    /// A source that looks up an account. Another node may reach it, and repeating the lookup is
+    /// harmless.
     Account,
 }
 
@@ -51,7 +53,7 @@ enum RequestNote {
     Repeated,
 }
 
-/// The status with which a request may be handed back.
+/// Returns the status with which a request may be handed back.
 pub(super) fn requested_status(headers: &HeaderMap) -> Option<StatusCode> {
     match headers.get(HEADER)?.as_bytes() {
         b"404" => Some(StatusCode::NOT_FOUND),
@@ -60,19 +62,21 @@ pub(super) fn requested_status(headers: &HeaderMap) -> Option<StatusCode> {
     }
 }
 
-/// Whether another node gets this request if this one answers 503.
+/// Returns whether the proxy retries on another node if this one responds with 503.
 pub fn retry_mode(headers: &HeaderMap) -> RetryMode {
     requested_status(headers).map_or(RetryMode::Unknown, |_| RetryMode::ByProxy)
 }
 
 impl RequestContext<'_> {
-    /// Consumes the stored state of an unfinished login or form. Returns `None` if the user has to start again.
+    /// Consumes the stored state of an unfinished login or form. Returns `None` if the user has to
+    /// start again.
     ///
-    /// The nodes that store the state may be down for longer than it lives. So when no other node gets the request, an
-    /// undecided state is treated like an expired one. That grants nothing and ends no session.
+    /// The nodes that store the state may be down for longer than its lifetime. If the proxy will
+    /// not retry, an undecided state is therefore treated as expired. That grants nothing and ends
+    /// no session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: the reverse proxy should ask another node.
+    /// Returns [`TicketError::Unavailable`] if the reverse proxy should try another node.
     pub async fn take_state(
         &self,
         id: &TicketId,
@@ -84,7 +88,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether a dependency has failed for this request on this node, perhaps in an earlier attempt of the proxy.
+    /// Returns whether a dependency has failed for this request on this node, possibly in an
+    /// earlier attempt of the proxy.
     pub(super) fn has_failed(&self, dependency: ExternalDependency) -> bool {
         self.sso
             .hand_back
@@ -96,7 +101,8 @@ impl RequestContext<'_> {
         self.add_note(RequestNote::Failed(dependency)).await;
     }
 
-    /// Asks the proxy for a longer timeout if the hook needs one. If this returns true, answer 503 and change nothing.
+    /// Requests a longer timeout from the proxy if the hook needs one. If this returns true,
+    /// respond with 503 and change nothing.
     pub(super) async fn defer_for_hook(&self) -> bool {
         let defers = self.headers.contains_key(DEFER_HEADER)
             && self.retry() == RetryMode::ByProxy
@@ -107,14 +113,16 @@ impl RequestContext<'_> {
         defers
     }
 
-    /// Whether the proxy will repeat this request with a longer timeout, so that it is not refused yet.
+    /// Returns whether the proxy will repeat this request with a longer timeout, so that the
+    /// refusal is not final.
     pub(super) fn is_deferred(&self) -> bool {
         self.sso
             .hand_back
             .has_note(&self.client.request_id, RequestNote::Deferred)
     }
 
-    /// Whether the hook has failed in an earlier attempt of the proxy. The refusal is then not audited again.
+    /// Returns whether the hook failed in an earlier attempt of the proxy. The refusal is then not
+    /// audited again.
     pub(super) async fn repeats_hook_failure(&self) -> bool {
         let has_failed = self.has_failed(ExternalDependency::Hook);
         if has_failed {
@@ -123,7 +131,7 @@ impl RequestContext<'_> {
         has_failed
     }
 
-    /// Whether another attempt of the proxy has audited the result of this request, or will.
+    /// Returns whether the result of this request is audited in another attempt of the proxy.
     pub(super) fn is_audited_elsewhere(&self) -> bool {
         [RequestNote::Deferred, RequestNote::Repeated]
             .into_iter()
@@ -167,7 +175,7 @@ impl HandBack {
         Ok(Self { counter, notes })
     }
 
-    /// Gives a 503 the status that the proxy has asked for.
+    /// Replaces status 503 with the status that the proxy requested.
     #[boxed]
     pub(super) async fn apply(
         &self,

@@ -1,4 +1,4 @@
-//! Limits the number of requests that go on after their client has disconnected.
+//! Limits the number of requests that continue after their client has disconnected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use prometheus::{IntCounter, IntGauge, Registry};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Most of these requests at the same time. Each takes a few seconds at most, because its own steps have time limits.
+/// Each request takes a few seconds at most, because its steps have their own timeouts.
 const MAX_IN_FLIGHT: u32 = 4096;
 
-/// The permits for these requests.
+/// Tracks the requests that run to completion after a disconnect.
 #[derive(Debug)]
 pub struct InFlightRequests {
     permits: Arc<Semaphore>,
@@ -17,7 +17,7 @@ pub struct InFlightRequests {
     overflows: IntCounter,
 }
 
-/// A permit; returned when it is dropped.
+/// Released on drop.
 #[derive(Debug)]
 pub(super) struct InFlightPermit {
     _permit: OwnedSemaphorePermit,
@@ -48,7 +48,8 @@ impl InFlightRequests {
         })
     }
 
-    /// A permit. Without one, a request ends with its connection.
+    /// Returns a permit if one is available. Without one, a request is canceled when its connection
+    /// closes.
     pub(super) fn try_acquire(&self) -> Option<InFlightPermit> {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             self.overflows.inc();
@@ -61,7 +62,7 @@ impl InFlightRequests {
         })
     }
 
-    /// Waits at most `limit` until no such request is running; false if that was too short.
+    /// Waits for all requests to finish. Returns false on timeout.
     pub(super) async fn drain(&self, timeout: Duration) -> bool {
         let all = self.permits.acquire_many(MAX_IN_FLIGHT);
         tokio::time::timeout(timeout, all).await.is_ok()

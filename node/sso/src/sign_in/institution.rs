@@ -1,4 +1,4 @@
-//! What SAML metadata says about the institution, to applications and to other providers alike.
+//! Describes the institution in SAML metadata, both for SPs and for external IdPs.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -16,7 +16,7 @@ use castor_web::headers;
 const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/samlmetadata+xml");
 
 impl RequestContext<'_> {
-    /// Answers with metadata, unless the client has this text already.
+    /// Responds with the metadata, or with 304 if the client's copy is current.
     pub fn saml_metadata(&self, xml: Vec<u8>) -> Response {
         let etag = format!("\"{}\"", blake3::hash(&xml).to_hex());
         let mut response = Response::new(Body::empty());
@@ -36,7 +36,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// What the settings say about the institution.
+/// Builds the institution's part of the metadata from the configuration.
 pub fn institution(config: &Config) -> LocalIdpMetadata {
     let federation = &config.federation;
     let texts = |texts: &Option<TextByLanguage>| texts.as_ref().map(|texts| texts.0.clone());

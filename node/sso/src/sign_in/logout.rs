@@ -1,8 +1,9 @@
-//! Ends sessions, for every protocol, and shows which applications were told.
+//! Ends sessions for all protocols, and renders the logout page.
 //!
-//! A session has ended when all connected nodes know, or after one second. No ticket of the session is valid on them
-//! after that. Applications get their logout requests at the same time, and the page carries the front-channel requests.
-//! It says that all applications know only if they have said so, and waits a moment for that.
+//! A logout completes when all connected nodes have acknowledged it, or after one second. From then
+//! on, those nodes accept no ticket of the session. Back-channel requests are sent at the same
+//! time, and the page carries the front-channel requests. The page waits briefly for the services,
+//! and reports a complete logout only if all have confirmed it.
 
 use axum::response::Response;
 use castor_proto::seal::KeyPurpose;
@@ -26,32 +27,32 @@ use castor_web::pages::{ErrorPageKind, FrontChannelService, LoggedOutPage, Page,
 use castor_web::paths::LOGOUT;
 use castor_web::proof;
 
-/// Parameter whose value the cookie of an older browser confirms ([`proof`]).
+/// The parameter that must match the cookie of an older browser; see [`proof`].
 pub const PROOF_PARAMETER: &str = "execution";
-/// Parameter with the application that wants the logout, sealed.
+/// The parameter with the sealed identifier of the service that requested the logout.
 const REQUESTER_PARAMETER: &str = "asked_by";
 const SEALING_CONTEXT: &[u8] = b"logout question";
 
-/// The result of signing out.
+/// The result of a logout.
 #[derive(Default)]
 pub struct LogoutOutcome {
     had_session: bool,
-    /// Some nodes do not know yet that the session has ended.
+    /// Whether the end of the session has not reached all nodes.
     pub(crate) partial: bool,
-    /// There are applications that nobody can tell.
+    /// Whether some services cannot be notified.
     pub has_undelivered: bool,
     pub(crate) confirmation: LogoutConfirmation,
-    /// Every application has confirmed the logout.
+    /// Whether every service has confirmed the logout.
     pub(crate) confirmed: bool,
     pub front: Vec<FrontChannelRequest>,
-    /// Names of applications where the browser has been to sign out.
+    /// The names of the services that the browser has visited to log out.
     pub visited: Vec<String>,
-    /// The session of the person at their provider.
+    /// The user's session at the external IdP.
     pub upstream: Option<ProviderSession>,
 }
 
 impl LogoutOutcome {
-    /// A session has ended, and the browser has been to these applications.
+    /// Creates the outcome for an ended session, after the browser has visited these services.
     pub fn ended(partial: bool, visited: Vec<String>) -> Self {
         Self {
             had_session: true,
@@ -61,25 +62,25 @@ impl LogoutOutcome {
         }
     }
 
-    /// Whether there was a session.
+    /// Returns whether there was a session to end.
     pub fn had_session(&self) -> bool {
         self.had_session
     }
 }
 
-/// The client that signs out. Only a browser can carry front-channel logout requests.
+/// The client that requests a logout. Only a browser can carry front-channel logout requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogoutInitiator {
     Browser,
-    /// A browser that comes from the person's provider, where it has signed out.
+    /// A browser that has logged out at the external IdP.
     IdpFrontChannel,
-    /// The server of that provider.
+    /// The server of the external IdP.
     IdpBackChannel,
     ApiClient,
 }
 
 impl RequestContext<'_> {
-    /// Signs the browser out, tells the applications, and goes on to the last stop.
+    /// Ends the browser's session, notifies the services, and continues to `destination`.
     #[boxed]
     pub async fn log_out(
         &self,
@@ -102,7 +103,7 @@ impl RequestContext<'_> {
             .await
         {
             Ok(outcome) => outcome,
-            // The cookie stays, so that the person can try again.
+            // Keep the cookie, so that the user can try again.
             Err(error) => {
                 tracing::warn!(%error, "a session could not be ended");
                 return self.error(ErrorPageKind::NotReady);
@@ -121,7 +122,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Ends the session and sends its logout requests, except to the application that asked for it.
+    /// Ends the session and sends logout requests to all its services except `requester`.
     #[boxed]
     pub async fn end_session(
         &self,
@@ -212,7 +213,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The end of a session by this request, without its applications.
+    /// Describes the end of a session by this request. The caller adds the visited services.
     pub(super) fn session_end(&self, id: &TicketId, reason: SessionEndReason) -> SessionEnd {
         SessionEnd {
             key: id.key(),
@@ -230,7 +231,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The page that asks whether somebody wants to sign out. Its form goes to `/logout` with the parameters of `query`.
+    /// Renders the logout confirmation page. Its form is posted to `/logout` with the parameters of
+    /// `query`.
     pub fn confirm_logout(&self, query: Option<&str>) -> Response {
         let (proof, cookie) = self.new_origin_proof().unzip();
         let original = query.unwrap_or_default().split('&');
@@ -250,7 +252,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// A parameter and the cookie that confirms it, for an older browser.
+    /// Returns a parameter and the matching cookie if the browser needs them.
     fn new_origin_proof(&self) -> Option<(String, HeaderValue)> {
         if !proof::may_need_cookie(self.headers, false) {
             return None;
@@ -261,15 +263,16 @@ impl RequestContext<'_> {
         Some((format!("{PROOF_PARAMETER}={token}"), cookie))
     }
 
-    /// The same page for a logout that an application wants, but has not proven to want. After a "yes", the browser ends at
-    /// `last`, and all applications are told but `application`.
+    /// Renders the confirmation page for an unauthenticated logout request from a service. After
+    /// confirmation, all other services are notified and the browser goes to `destination`.
     pub fn confirm_service_logout(
         &self,
         service: Option<&str>,
         destination: Option<LogoutDestination>,
     ) -> Option<Response> {
         let (ring, nonce) = (self.sso.tickets.keyring(), self.sso.nonce());
-        // A text in any case, as older nodes read it. No address is empty.
+        // Older nodes expect a string. The empty string is safe, because no service has that
+        // identifier.
         let json = serde_json::to_vec(&(service.unwrap_or_default(), destination)).ok()?;
         let sealed =
             SealedValue::seal(&ring, KeyPurpose::LoginFlow, SEALING_CONTEXT, nonce, &json).ok()?;
@@ -277,7 +280,7 @@ impl RequestContext<'_> {
         Some(self.confirm_logout(Some(&query)))
     }
 
-    /// The application that [asked](Self::confirm_service_logout), and where the browser ends.
+    /// Returns the service and the destination that [`Self::confirm_service_logout`] sealed.
     pub fn logout_requester(
         &self,
         query: Option<&str>,
@@ -294,7 +297,7 @@ impl RequestContext<'_> {
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
     }
 
-    /// The page after signing out. It has a link to `continue_url`.
+    /// Renders the logout page, with a link to `continue_url`.
     pub(crate) fn render_logged_out(
         &self,
         outcome: LogoutOutcome,
@@ -303,7 +306,7 @@ impl RequestContext<'_> {
         let urls = outcome.front.iter().map(|request| request.url.clone());
         let framed = outcome.front.iter().filter(|request| request.framed);
         let needs = CspOptions {
-            // Templates that know no frames load all of them as pictures.
+            // Templates without support for frames load all URLs as images.
             image_urls: urls.collect(),
             frame_urls: framed.map(|request| request.url.clone()).collect(),
             script: continue_url.is_some(),

@@ -1,20 +1,20 @@
-//! Single sign-on, whatever protocol an application speaks: signing in, sessions, and signing out.
+//! Login, sessions and logout, independent of the protocol that a service uses.
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | [`request`] | a request, its client, and the answers that all endpoints give in the same way |
-//! | [`login`] | the login page: `GET` asks for credentials, `POST` accepts them |
-//! | `target` | what a protocol adds: finding the application, and the way there |
-//! | `credentials` | checks credentials |
-//! | [`gate`] | creates sessions, and decides what they open |
-//! | [`pending`] | stores logins that wait at a page |
-//! | `logout` | ends a session |
-//! | `refused_factor` | says why a second factor was refused |
-//! | `factor_mail` | tells people by mail what a request has done to their second factors |
-//! | `front_logout` | takes the browser to the applications that only it can tell |
-//! | `institution` | what SAML metadata says about the institution |
+//! | [`request`] | the request context, and responses that all endpoints share |
+//! | [`login`] | the login page: `GET` requests credentials, `POST` accepts them |
+//! | `target` | the traits by which a protocol finds its service and responds to it |
+//! | `credentials` | password verification |
+//! | [`gate`] | session creation and authorization |
+//! | [`pending`] | the state of unfinished logins |
+//! | `logout` | ending a session |
+//! | `refused_factor` | audit reasons for rejected second factors |
+//! | `factor_mail` | email notifications about second factors |
+//! | `front_logout` | front-channel logout |
+//! | `institution` | the institution's details in SAML metadata |
 //! | [`sites`] | the console and the account page as services |
-//! | [`assets`] | style sheets and pictures of the pages |
+//! | [`assets`] | style sheets and images |
 
 pub mod assets;
 mod credentials;
@@ -59,50 +59,50 @@ use hand_back::HandBack;
 use in_flight::InFlightRequests;
 use target::ProtocolAdapter;
 
-/// What nodes tell each other that let people sign in with OpenID Connect.
+/// The feature that a node advertises if it supports OpenID Connect.
 pub const OIDC_FEATURE: &str = "openid-connect";
-/// The same of a node that gives tokens to applications themselves and to devices.
+/// The feature that a node advertises if it supports the client credentials and device grants.
 pub const OAUTH_GRANTS_FEATURE: &str = "oauth-grants";
-/// The same of a node that goes on with a logout that was posted to another one.
+/// The feature that a node advertises if it can continue a logout that was posted to another node.
 pub const POSTED_LOGOUT_FEATURE: &str = "posted-logout";
 
-/// How long a sign-in waits until the node is ready. A node that was suspended, or has just started, needs some hundred
-/// milliseconds.
+/// How long a login waits for the node to become ready. That takes a few hundred milliseconds after
+/// a start or a suspension.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most sign-ins that wait in this way at the same time. Further ones get 503.
+/// Further logins get status 503 immediately.
 const MAX_READINESS_WAITERS: usize = 256;
 
-/// What all endpoints for people and applications share.
+/// The state that all public endpoints share.
 #[derive(Debug)]
 pub struct Sso {
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
-    /// Pages.
+    /// Renders pages.
     pub web: Arc<Web>,
     /// Registered services.
     pub services: Arc<ServiceRegistry>,
     /// Checks credentials.
     pub authn: AuthenticatorChain,
-    /// Other providers at which people sign in.
+    /// External IdPs.
     pub upstreams: Upstreams,
-    /// Slows down clients that guess passwords.
+    /// Rate-limits failed logins.
     pub throttle: Throttle,
     /// Time, keys and transient state of the cluster.
     pub replica: Replica,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
-    /// Calls to applications.
+    /// The HTTP client for outgoing requests.
     pub outbound: OutboundClient,
     /// Randomness for nonces and request ids.
     pub rng: Rng,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// Second factors; absent where nothing keeps documents.
+    /// `None` if the node has no document store.
     pub factors: Option<MfaManager>,
-    /// What people allow applications to learn; absent where nothing keeps documents, so that they are asked each time.
+    /// `None` if the node has no document store. Users are then prompted for consent every time.
     pub consents: Option<ConsentStore>,
-    /// Private, so that no protocol can reach around the gate.
+    /// Private, so that no protocol can bypass the gate.
     tickets: Tickets,
     protocols: Vec<Box<dyn ProtocolAdapter>>,
     prefix: String,
@@ -113,32 +113,32 @@ pub struct Sso {
     hook_metrics: gate::HookMetrics,
 }
 
-/// What [`Sso`] is made of.
+/// The components from which [`Sso`] is built.
 #[derive(Debug)]
 pub struct SsoDependencies {
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
-    /// Pages.
+    /// Renders pages.
     pub web: Arc<Web>,
     /// Registered services.
     pub services: Arc<ServiceRegistry>,
     /// Checks credentials.
     pub authn: AuthenticatorChain,
-    /// Other providers at which people sign in.
+    /// External IdPs.
     pub upstreams: Upstreams,
-    /// Slows down clients that guess passwords.
+    /// Rate-limits failed logins.
     pub throttle: Throttle,
-    /// Tickets.
+    /// The ticket registry.
     pub tickets: Tickets,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
-    /// Calls to applications.
+    /// The HTTP client for outgoing requests.
     pub outbound: OutboundClient,
     /// Randomness for nonces and request ids.
     pub rng: Rng,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// Permits for requests that go on after their client has disconnected.
+    /// Tracks requests that continue after their client has disconnected.
     pub in_flight: InFlightRequests,
     /// Counts requests that are handed back to the reverse proxy.
     pub hand_back: HandBack,
@@ -149,7 +149,7 @@ pub struct SsoDependencies {
 }
 
 impl Sso {
-    /// Puts the parts together.
+    /// Creates the state without MFA, consent storage or protocols.
     pub fn new(deps: SsoDependencies) -> Self {
         let prefix = deps.config.load().http.prefix.0.clone();
         Self {
@@ -177,7 +177,7 @@ impl Sso {
         }
     }
 
-    /// Checks second factors.
+    /// Sets the MFA manager, and advertises this node's features to its peers.
     #[must_use]
     pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
         let mfa_features = [
@@ -204,21 +204,22 @@ impl Sso {
         self
     }
 
-    /// Remembers what people allow applications to learn.
+    /// Stores consents in `documents`.
     #[must_use]
     pub fn with_consents(mut self, documents: Option<Documents>) -> Self {
         self.consents = documents.map(ConsentStore::new);
         self
     }
 
-    /// Adds a protocol by which applications use the login page. The first that knows a request answers it.
+    /// Adds a protocol that uses the login page. The first protocol that recognizes a request
+    /// handles it.
     #[must_use]
     pub fn with_protocol(mut self, protocol: impl ProtocolAdapter + 'static) -> Self {
         self.protocols.push(Box::new(protocol));
         self
     }
 
-    /// Waits at most `limit` for requests that go on after their client has disconnected.
+    /// Waits up to `timeout` for requests that continue after their client has disconnected.
     pub async fn drain(&self, timeout: Duration) {
         if !self.in_flight.drain(timeout).await {
             // Log reference: listeners/drain
@@ -226,12 +227,12 @@ impl Sso {
         }
     }
 
-    /// Path of the endpoints, such as `/cas`.
+    /// Returns the path prefix of the endpoints, such as `/cas`.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Makes the cookies of the pages.
+    /// Returns a cookie builder with the configured path and `SameSite` policy.
     pub fn cookies(&self) -> CookieJar {
         let config = self.config.load();
         CookieJar::new(
@@ -240,7 +241,7 @@ impl Sso {
         )
     }
 
-    /// What the cookies of sessions are bound to.
+    /// Returns the client properties to which session cookies are pinned.
     fn cookie_pins(&self) -> CookiePins {
         let cookie = &self.config.load().web.cookie;
         CookiePins {
@@ -249,14 +250,15 @@ impl Sso {
         }
     }
 
-    /// The host that people see in the browser, if it is configured.
+    /// Returns the host and port of `http.public_url`.
     fn public_host(&self) -> Option<String> {
         let config = self.config.load();
         let origin = config.http.public_url.as_ref()?.url()?.origin()?;
         Some(Url::parse(&origin)?.authority().to_owned())
     }
 
-    /// Whether the node answers requests that belong to an earlier sign-in. A draining node still does.
+    /// Returns whether the node handles requests that belong to an earlier login. A draining node
+    /// still does.
     pub fn is_serving(&self) -> bool {
         matches!(
             self.tickets.readiness(),
@@ -264,7 +266,8 @@ impl Sso {
         )
     }
 
-    /// Waits a moment until the node is ready; false at once if too many requests wait already.
+    /// Waits briefly for the node to become ready. Returns false immediately if too many requests
+    /// are waiting.
     async fn wait_until_ready(&self) -> bool {
         match self.readiness_waiters.try_acquire() {
             Ok(_permit) => self.tickets.wait_until_ready(READINESS_TIMEOUT).await,
@@ -272,7 +275,7 @@ impl Sso {
         }
     }
 
-    /// Whether people can start a sign-in here.
+    /// Returns whether users can start a login on this node.
     pub fn accepts_logins(&self) -> bool {
         self.tickets.readiness() == Readiness::Ready
     }

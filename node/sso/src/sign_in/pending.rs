@@ -22,18 +22,16 @@ use castor_util::boxed;
 use castor_util::clock::Rng;
 use castor_util::formatting::to_hex;
 
-/// Most states of one user that a node replicates, and most that it keeps locally.
+/// Applies separately to replicated and to local states.
 const MAX_STATES_PER_USER: usize = 32;
-/// The same in bytes.
+/// Applies separately to replicated and to local states.
 const MAX_BYTES_PER_USER: usize = 128 << 10;
-/// Most users whose states a node counts.
 const MAX_TRACKED_USERS: u64 = 100_000;
-/// Most bytes of all local states.
 const MAX_LOCAL_BYTES: u64 = 32 << 20;
 /// No page stays valid for longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(20 * 60);
 const LOCAL_PREFIX: &str = "TST-local-";
-/// The subject of the request for another node's local state.
+/// The topic of the peer query for another node's local state.
 const QUERY_TOPIC: &str = "pending-login";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -47,7 +45,8 @@ pub struct PendingLogins {
     evicted: IntCounter,
 }
 
-/// Names a marker that only one process writes. If all nodes restart, it is lost together with the revocations.
+/// Identifies a marker that only one process writes. If all nodes restart, it is lost together with
+/// the revocations.
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
 pub(super) struct RestartWitness(u64);
 
@@ -77,10 +76,10 @@ impl std::fmt::Debug for PendingLogins {
 }
 
 impl PendingLogins {
-    /// Registers the metric, and answers other nodes' requests for local states.
+    /// Registers the metric and the handler for peer queries.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if the metric is already registered.
     pub fn register(
         registry: &Registry,
         peer_queries: Option<PeerQueries>,
@@ -159,7 +158,7 @@ impl RequestContext<'_> {
     ) -> Result<String, TicketError> {
         let (pending, tickets) = (&self.sso.pending, &self.sso.tickets);
         let now = tickets.now();
-        // Not zero, so that the next request finds out that it is too late.
+        // Never zero, so that storing succeeds and the next request reports the expiry.
         let lifetime_ms = deadline.saturating_sub(now).max(1_000);
         let states = pending
             .users
@@ -225,7 +224,8 @@ impl RequestContext<'_> {
             .map(|(_, text)| text))
     }
 
-    /// A witness for a sealed login, which would otherwise outlive its revocation. It costs one write in an hour.
+    /// Returns a witness for a sealed login, which could otherwise outlive its revocation. This
+    /// costs one write per hour.
     #[boxed]
     pub(super) async fn renew_witness(&self) -> Option<RestartWitness> {
         let (witness, tickets) = (self.sso.pending.witness, &self.sso.tickets);
@@ -236,7 +236,7 @@ impl RequestContext<'_> {
         Some(witness)
     }
 
-    /// Whether the cluster has kept its state since the witness was written.
+    /// Returns whether the cluster has kept its state since the witness was written.
     pub(super) fn has_witness(&self, witness: RestartWitness) -> bool {
         self.sso.tickets.read_marker(witness.marker()).is_some()
     }
@@ -273,7 +273,8 @@ impl PendingKind {
 }
 
 impl UserStates {
-    /// Counts a new ticket if there is room. A consumed ticket counts too, because it stays in memory until it expires.
+    /// Reserves quota for a new ticket. Consumed tickets are included, because they stay in memory
+    /// until they expire.
     fn reserve_ticket(&mut self, bytes: usize, validity: std::ops::Range<WallMs>) -> bool {
         self.replicated
             .0

@@ -1,4 +1,5 @@
-//! Why a second factor was refused, for the person and for the help desk. Each cause has its own advice.
+//! Classifies a rejected second factor, so that the user and the help desk get advice for the
+//! specific cause.
 
 use castor_factors::recovery::RecoveryCode;
 
@@ -7,17 +8,15 @@ use castor_ops::audit::RefusalReason;
 use castor_services::factors::Factor;
 use castor_web::pages::{DuoFailure, FactorFailure, FactorField};
 
-/// What somebody has shown.
 #[derive(Clone, Copy)]
 pub(crate) struct SubmittedFactor<'a> {
     pub(crate) text: &'a str,
     pub(crate) factor: Factor,
     pub(crate) field: FactorField,
-    /// Whether they are setting this factor up.
     pub(crate) is_enrollment: bool,
 }
 
-/// Why it was refused.
+/// Returns the error to display to the user.
 pub(crate) fn classify_failure(
     factors: &MfaManager,
     record: &MfaRecord,
@@ -28,7 +27,7 @@ pub(crate) fn classify_failure(
         CodeVerification::ClockOff(minutes) => FactorFailure::ClockOff(minutes.unsigned_abs()),
         CodeVerification::Throttled(seconds) => FactorFailure::Throttled(seconds),
         CodeVerification::Off => FactorFailure::Off,
-        // The others are no refusals.
+        // Only `NotNow` is expected here. The others are not failures.
         CodeVerification::NotNow
         | CodeVerification::Valid
         | CodeVerification::Pass
@@ -40,13 +39,13 @@ pub(crate) fn classify_failure(
     }
 }
 
-/// What a wrong code was meant to be.
+/// Guesses which kind of code the user meant to enter.
 fn classify_invalid_code(
     factors: &MfaManager,
     record: &MfaRecord,
     input: SubmittedFactor<'_>,
 ) -> FactorFailure {
-    // Passes and recovery codes look the same.
+    // Bypass codes and recovery codes have the same format.
     let is_long = RecoveryCode::parse(input.text).is_some();
     let may_be_bypass_code =
         || record.recovery.is_empty() || factors.active_bypass_code(record).is_some();
@@ -60,7 +59,7 @@ fn classify_invalid_code(
     }
 }
 
-/// The same for the help desk.
+/// Returns the reason that the help desk sees.
 pub(crate) fn audit_reason(failure: FactorFailure) -> RefusalReason {
     match failure {
         FactorFailure::Wrong => RefusalReason::WrongFactor,
@@ -79,7 +78,7 @@ pub(crate) fn audit_reason(failure: FactorFailure) -> RefusalReason {
     }
 }
 
-/// The same for a code that a program has sent.
+/// Returns the audit reason for a code from an API client.
 pub(crate) fn api_audit_reason(
     factors: &MfaManager,
     record: &MfaRecord,
@@ -93,7 +92,7 @@ pub(crate) fn api_audit_reason(
         is_enrollment: false,
     };
     match verification {
-        // It leads to the next factor, which no program can set up.
+        // An enrollment code is useless here, because API clients cannot enroll a factor.
         CodeVerification::Pass => RefusalReason::NoFactor,
         _ => audit_reason(classify_failure(factors, record, input, verification)),
     }

@@ -1,4 +1,4 @@
-//! One request: its client, and the answers that all endpoints give in the same way.
+//! The context of a request: its client, and the responses that all endpoints share.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
@@ -44,7 +44,7 @@ use castor_web::proof;
 #[derive(Debug, Clone, Copy)]
 pub struct PathRewritten;
 
-/// The client of a request; [`request_middleware`] adds it to every request.
+/// The client of a request. [`request_middleware`] adds it to every request.
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
     /// The client, without the proxies in between.
@@ -53,17 +53,18 @@ pub struct ClientInfo {
     pub request_id: String,
     /// When the request arrived.
     pub started: Instant,
-    /// The same in ticket time. All rules judge the request at this time.
+    /// The arrival in ticket time. All rules are evaluated at this time.
     pub arrived_at: WallMs,
     /// Whether the browser uses TLS.
     pub https: bool,
     /// The language in the parameter `locale`.
     pub locale: Option<LocaleTag>,
-    /// The second factor in the parameter `authn_method`, which the application wants for this request.
+    /// The second factor that the service requests with the parameter `authn_method`.
     pub authn_method: Option<String>,
-    /// The protocol of a program that signs in without a browser.
+    /// Set if an API client logs in without a browser.
     pub api_protocol: Option<AccessProtocol>,
-    /// Whether the browser sees another path than the usual one of the login page, so that its form needs a whole path.
+    /// Whether the browser sees a path other than that of the login page, so that forms need an
+    /// absolute path.
     pub is_path_rewritten: bool,
     /// The theme of the service, once the request is known to be for one.
     pub theme: OnceLock<String>,
@@ -110,7 +111,7 @@ impl ClientInfo {
     }
 }
 
-/// The protocol for programs that a path belongs to.
+/// Returns the API protocol to which a path belongs.
 fn api_protocol(prefix: &str, path: &str) -> Option<AccessProtocol> {
     match path.strip_prefix(prefix)? {
         SAML_ECP => Some(AccessProtocol::Ecp),
@@ -119,7 +120,6 @@ fn api_protocol(prefix: &str, path: &str) -> Option<AccessProtocol> {
     }
 }
 
-/// The value of `authn_method` in a query that can be read.
 fn parse_authn_method(query: &str) -> Option<String> {
     if !query.contains("authn_method=") {
         return None;
@@ -129,14 +129,14 @@ fn parse_authn_method(query: &str) -> Option<String> {
     Some(value.to_owned()).filter(|value| !value.is_empty())
 }
 
-/// Middleware for every path of the CAS listener, even unknown ones. Identifies the client, adds the request id to all
-/// log lines of the request, and logs the answer in one line.
+/// Middleware for every path of the CAS listener, including unknown ones. Identifies the client,
+/// adds the request id to all log lines, and logs the response.
 ///
-/// A node that is not ready answers 503 to every request, so that the proxy asks another node. Proxies do not repeat a
-/// posted form, so a sign-in and a SAML message wait a moment for the node to become ready.
+/// A node that is not ready responds with 503, so that the proxy tries another node. Proxies do not
+/// retry a POST, so login forms and SAML messages wait briefly for the node to become ready.
 ///
-/// A request that changes something goes on after its client has disconnected: people close the page while it signs them
-/// out, and a proxy may stop waiting for a validation and ask another node.
+/// A request with side effects runs to completion after its client disconnects. Users close the
+/// page during a logout, and a proxy may give up on a validation and try another node.
 pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
     sso: &Sso,
     mut request: Request,
@@ -202,7 +202,7 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
     respond.instrument(span).await
 }
 
-/// Moves the work to a task of its own if the client disconnects before the answer.
+/// Spawns its future as a task if it is dropped early, which happens when the client disconnects.
 struct RunToCompletion(Option<Pin<Box<dyn Future<Output = Response> + Send>>>);
 
 impl RunToCompletion {
@@ -221,7 +221,7 @@ impl Future for RunToCompletion {
     type Output = Response;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Response> {
-        // The work is missing only if it panicked.
+        // The future is missing only if it panicked.
         let Some(mut future) = self.0.take() else {
             return Poll::Pending;
         };
@@ -242,8 +242,8 @@ impl Drop for RunToCompletion {
     }
 }
 
-/// Whether a node that is not ready answers a request itself. Its page needs the style sheet, and a validation gets its
-/// answer in the format that it asked for.
+/// Returns whether the handler runs even if the node is not ready. The error page needs its style
+/// sheet, and a validation needs its error in the requested format.
 fn is_served_when_unready(sso: &Sso, method: &Method, endpoint: &str) -> bool {
     let validations = [
         VALIDATE,
@@ -287,7 +287,7 @@ pub fn log_ticket(masked: &str) {
     tracing::Span::current().record("ticket", masked);
 }
 
-/// Logs the end of a request, even if it is cut short.
+/// Logs the end of a request, even if it is canceled.
 struct RequestLogGuard {
     started: Instant,
     status: Option<StatusCode>,
@@ -327,7 +327,7 @@ impl FromRequest<Arc<Sso>> for HttpRequest {
         let client = head.extensions.remove();
         Ok(Self {
             sso: Arc::clone(sso),
-            // Missing only if the request did not pass through `identify`.
+            // Missing only if the request did not pass through `request_middleware`.
             client: client.ok_or(StatusCode::INTERNAL_SERVER_ERROR)?,
             head,
             body,
@@ -336,7 +336,8 @@ impl FromRequest<Arc<Sso>> for HttpRequest {
 }
 
 impl Sso {
-    /// A permit to go on after the client has disconnected; `None` for a request that changes nothing.
+    /// Returns a permit to continue after a disconnect, or `None` for a request without side
+    /// effects.
     fn completion_permit(
         &self,
         method: &Method,
@@ -344,7 +345,7 @@ impl Sso {
         query: Option<&str>,
     ) -> Option<InFlightPermit> {
         let path = endpoint.strip_prefix(self.prefix())?;
-        // An IdP may return to the login page, and its answer can be used only once.
+        // An IdP may redirect to the login page, and its response can be used only once.
         let is_from_idp =
             || query.is_some_and(|query| query.contains(castor_upstream::NAME_PARAMETER));
         let has_side_effects =
@@ -362,7 +363,7 @@ impl HttpRequest {
         }
     }
 
-    /// The parsed query.
+    /// Parses the query.
     pub fn query(&self) -> Result<Form, FormError> {
         Form::parse(self.raw_query())
     }
@@ -371,13 +372,13 @@ impl HttpRequest {
         self.head.uri.query().unwrap_or_default().as_bytes()
     }
 
-    /// Takes the body; works once.
+    /// Takes the body, leaving an empty one.
     pub fn take_body(&mut self) -> Body {
         std::mem::take(&mut self.body)
     }
 }
 
-/// A request and the state that is needed to answer it.
+/// A request and the state that is needed to handle it.
 pub struct RequestContext<'a> {
     pub sso: &'a Sso,
     pub client: &'a ClientInfo,
@@ -385,7 +386,7 @@ pub struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
-    /// The languages that the person wants.
+    /// Returns the user's language preferences.
     pub fn languages(&self) -> LanguagePreferences<'_> {
         let accept_language = self.headers.get(header::ACCEPT_LANGUAGE);
         LanguagePreferences {
@@ -394,20 +395,20 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The text of a key in the language of the person. A key without a text stands for itself.
+    /// Returns a message in the user's language, or the key itself if there is none.
     pub fn message(&self, key: &str) -> String {
         let renderer = self.sso.web.renderer();
         messages::text(renderer.messages.negotiate(&self.languages()), key).to_owned()
     }
 
-    /// Shows every page that answers this request in the theme of a service.
+    /// Applies the theme of a service to all pages for this request.
     pub fn use_service_theme(&self, service: &RegisteredService) {
         if let Some(theme) = &service.theme {
             self.client.theme.get_or_init(|| theme.clone());
         }
     }
 
-    /// A page.
+    /// Renders a page.
     pub fn page(&self, status: StatusCode, page: &Page, needs: &CspOptions) -> Response {
         let theme = self.client.theme.get().map(String::as_str);
         let renderer = self.sso.web.renderer();
@@ -418,7 +419,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// An error page with its usual status.
+    /// Renders an error page with its default status.
     pub fn error(&self, kind: ErrorPageKind) -> Response {
         let status = match kind {
             ErrorPageKind::UnknownService
@@ -427,8 +428,8 @@ impl RequestContext<'_> {
             | ErrorPageKind::SessionLimit => StatusCode::FORBIDDEN,
             ErrorPageKind::BadRequest => StatusCode::BAD_REQUEST,
             ErrorPageKind::Busy | ErrorPageKind::NotReady => StatusCode::SERVICE_UNAVAILABLE,
-            // Every other node is full as well. With this status, a proxy neither asks another node nor marks this one
-            // as failed.
+            // Every other node is full as well. With this status, a proxy neither retries nor marks
+            // this node as failed.
             ErrorPageKind::Full => StatusCode::INSUFFICIENT_STORAGE,
             ErrorPageKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             ErrorPageKind::NotFound => StatusCode::NOT_FOUND,
@@ -436,7 +437,7 @@ impl RequestContext<'_> {
         self.error_with_status(status, kind)
     }
 
-    /// An error page with another status.
+    /// Renders an error page with the given status.
     pub fn error_with_status(&self, status: StatusCode, kind: ErrorPageKind) -> Response {
         let page = Page::Error {
             kind,
@@ -454,7 +455,8 @@ impl RequestContext<'_> {
         response
     }
 
-    /// A page whose form goes to an application by itself, or by a button where there is no script.
+    /// Renders a form that is posted to a service automatically, or with a button if JavaScript is
+    /// disabled.
     pub fn auto_post_page(
         &self,
         to: &str,
@@ -474,7 +476,7 @@ impl RequestContext<'_> {
         self.page(StatusCode::OK, &page, &needs)
     }
 
-    /// A redirect that is never cached.
+    /// Returns a redirect that is never cached.
     pub fn redirect(&self, target: &str) -> Response {
         let Ok(location) = HeaderValue::try_from(target) else {
             return self.error(ErrorPageKind::BadRequest);
@@ -487,25 +489,25 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Whether another node gets this request if this one answers 503.
+    /// Returns whether the proxy retries on another node if this one responds with 503.
     pub fn retry(&self) -> RetryMode {
         hand_back::retry_mode(self.headers)
     }
 
-    /// The cookie of the session.
+    /// Reads and opens the session cookie.
     pub fn read_session_cookie(&self) -> SessionCookie {
         let pin = self.cookie_pin();
         cookies::read(self.headers, &self.sso.tickets.keyring(), pin.as_deref())
     }
 
-    /// The address or browser that the cookie of a session is bound to, if any.
+    /// Returns the address or browser to which session cookies are pinned, if any.
     pub fn cookie_pin(&self) -> Option<String> {
         let pins = self.sso.cookie_pins();
         pins.compute(self.client.client.address, self.headers)
     }
 
-    /// Whether a form comes from Castor's own page. The headers of the browser decide. If they say nothing, the cookie
-    /// of the page counts, which must match the value `written` in the form.
+    /// Checks whether a form comes from Castor's own page. If the browser's headers do not confirm
+    /// that, a proof cookie that matches `token` is accepted instead.
     pub fn check_origin(&self, token: Option<&str>) -> FormOrigin {
         let public_host = self.sso.public_host();
         let has_proof = || token.is_some_and(|token| proof::verify(self.headers, token));
@@ -521,7 +523,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The facts about the request that access rules use.
+    /// Returns the properties of the request that access rules use.
     pub fn access_request(&self) -> AccessRequest<'_> {
         AccessRequest {
             now: self.arrival_date(),
@@ -530,24 +532,24 @@ impl RequestContext<'_> {
         }
     }
 
-    /// When the request arrived, as users and services see it.
+    /// Returns the wall-clock time at which the request arrived.
     pub fn arrival_date(&self) -> WallMs {
         self.sso.tickets.date(self.client.arrived_at)
     }
 
-    /// The present date and time.
+    /// Returns the current wall-clock time.
     pub fn date(&self) -> Timestamp {
         clock::timestamp(self.sso.tickets.date_now())
     }
 
-    /// Records an event.
+    /// Records an audit event.
     pub fn audit(&self, action: AuditAction, who: Option<&str>, what: impl Into<String>) {
         self.sso
             .audit
             .record(&self.audit_event(action, who, what.into()));
     }
 
-    /// Records a refusal, so that the support desk can find out why.
+    /// Records a refusal with the details that the help desk needs.
     pub fn audit_refusal(
         &self,
         action: AuditAction,
@@ -563,7 +565,7 @@ impl RequestContext<'_> {
         self.sso.audit.record_refusal(&event, details);
     }
 
-    /// Records a response to a SAML application, with the reasons for its attributes.
+    /// Records a SAML response with the decisions on its attribute release.
     pub fn audit_release(
         &self,
         who: &str,
@@ -591,7 +593,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Lets `castor audit why` know an error page. Returns its reference.
+    /// Records an error page for `castor audit why`, and returns its reference.
     fn record_error_page(&self, status: StatusCode, kind: ErrorPageKind) -> String {
         let (reason, cause) = match kind {
             ErrorPageKind::UnknownService => (RefusalReason::NotRegistered, "unknown service"),
@@ -620,7 +622,8 @@ impl RequestContext<'_> {
         self.log_reference()
     }
 
-    /// The reference of this request for people, which its further log lines have from now on.
+    /// Returns the reference that users can quote for this request, and adds it to subsequent log
+    /// lines.
     fn log_reference(&self) -> String {
         let reference = audit::reference(&self.client.request_id);
         tracing::Span::current().record("reference", &reference);
@@ -642,7 +645,7 @@ pub fn set_cookie(response: &mut Response, cookie: Option<HeaderValue>) {
     }
 }
 
-/// The page for an unknown path.
+/// Renders the page for an unknown path.
 pub async fn not_found(request: HttpRequest) -> Response {
     let context = request.context();
     context.error(ErrorPageKind::NotFound)

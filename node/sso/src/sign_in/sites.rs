@@ -1,8 +1,8 @@
-//! Castor's own sites, as applications that people sign in to: the console for operators, and everybody's account.
+//! Castor's own sites as services: the operator console and the account page.
 //!
-//! They need no service definition, and no definition can hide or break them: their service URLs have a scheme of their own,
-//! which is looked at first. The browser never goes to such a URL. The ticket is sent to a path on the host that the browser has
-//! already, so no request can direct it elsewhere.
+//! They need no service definition, and no definition can shadow or break them, because their
+//! service URLs have a dedicated scheme that is matched first. The browser never visits such a URL.
+//! The ticket is sent to a path on the current host, so no request can direct it elsewhere.
 
 use std::sync::Arc;
 
@@ -14,23 +14,21 @@ use castor_services::dot_segments::has_dot_segment;
 use castor_services::service_url::ServiceUrl;
 use castor_web::paths;
 
-/// How the service URLs of all sites begin.
+/// The prefix of the service URLs of all built-in sites.
 pub const SCHEME: &str = "castor://";
 
-/// How a site is known at the login page.
+/// A site that Castor itself serves behind the login page.
 #[derive(Debug)]
 pub struct BuiltInSite {
-    /// Its service URL. After a `?` it can have a place within the site.
+    /// The service URL. A location within the site may follow after a `?`.
     pub service: &'static str,
-    /// Its path below the prefix.
+    /// The path below the prefix.
     pub path: &'static str,
-    /// Its id in tickets. Definitions have ids from 0 upwards.
+    /// The service id in tickets. It is negative, unlike the ids of service definitions.
     pub id: i64,
-    /// Its name on the login page, or the key of the text with it.
+    /// The name on the login page, or its message key.
     name: &'static str,
-    /// Whether it exists.
     is_enabled: fn(&Config) -> bool,
-    /// Whether an earlier second factor in the same browser does not count.
     ignores_trusted_browser: bool,
 }
 
@@ -44,7 +42,7 @@ pub const CONSOLE: BuiltInSite = BuiltInSite {
     ignores_trusted_browser: false,
 };
 
-/// Everybody's own account.
+/// The account page of each user.
 pub const ACCOUNT: BuiltInSite = BuiltInSite {
     service: "castor://account",
     path: paths::ACCOUNT,
@@ -55,7 +53,7 @@ pub const ACCOUNT: BuiltInSite = BuiltInSite {
 };
 
 impl BuiltInSite {
-    /// The place within this site that a service URL names; `None` for the URL of something else.
+    /// Returns the location within this site, or `None` if the service URL does not belong to it.
     fn location<'u>(&self, url: &'u str) -> Option<&'u str> {
         let location = match url.strip_prefix(self.service)? {
             "" => "",
@@ -87,8 +85,9 @@ impl BuiltInSite {
 }
 
 impl RequestContext<'_> {
-    /// The definition of a site if the URL is that of one, and the URL without the place. The place is for the redirect only: it
-    /// may say whom somebody searched for, so the session does not keep it.
+    /// Resolves the service URL of a built-in site to its base URL and definition. The location is
+    /// used only for the redirect and is not stored in the session, because it may reveal whom an
+    /// operator searched for.
     pub fn find_site(&self, url: &ServiceUrl) -> Option<(ServiceUrl, Arc<RegisteredService>)> {
         let config = self.sso.config.load();
         let mut sites = [CONSOLE, ACCOUNT].into_iter();

@@ -1,7 +1,7 @@
-//! The application that somebody signs in for, whatever protocol it speaks.
+//! The interface between the login flow and the protocols.
 //!
-//! A protocol finds the application that a request for the login page names, and takes the browser there after the
-//! sign-in. What is between them, such as forms, sessions and tickets, is the same for all protocols.
+//! A protocol identifies the service in a login request, and sends the browser there after the
+//! login. Everything in between, such as forms, sessions and tickets, is shared by all protocols.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,22 +21,25 @@ use castor_web::flow::FlowState;
 use castor_web::form::FormError;
 use castor_web::pages::ServiceInfo;
 
-/// A protocol by which applications send people to the login page.
+/// A protocol by which services send users to the login page.
 pub trait ProtocolAdapter: Debug + Send + Sync {
-    /// The application that the parameters of a login request name; `None` if they are those of another protocol.
+    /// Finds the service of a login request. Returns `None` if the request belongs to another
+    /// protocol.
     fn find_target(
         &self,
         context: &RequestContext<'_>,
         flow: &FlowState,
     ) -> Option<Result<LoginTarget, LoginRefusal>>;
 
-    /// What people read as the name of an application of which they were told; `None` if it is unknown, or of another protocol.
+    /// Returns the display name of a service in a stored notice, or `None` if this protocol does
+    /// not know it.
     fn display_name(&self, _context: &RequestContext<'_>, _service: &str) -> Option<String> {
         None
     }
 
-    /// Writes the message of an errand after a logout. `is_partial` says whether some applications or nodes do not know
-    /// of the logout. `None` if it is an errand of another protocol, or cannot be done now.
+    /// Builds the message for a step of front-channel logout. `is_partial` means that the logout
+    /// has not reached all services or nodes. Returns `None` if the task belongs to another
+    /// protocol or cannot be performed now.
     fn logout_hop(
         &self,
         _context: &RequestContext<'_>,
@@ -47,16 +50,17 @@ pub trait ProtocolAdapter: Debug + Send + Sync {
     }
 }
 
-/// Takes a browser from the login page to an application.
+/// Sends the browser from the login page to a service.
 pub trait ServiceResponder: Debug + Send + Sync {
-    /// Goes to the application with the ticket that was granted for it.
+    /// Sends the browser to the service with its ticket.
     fn send_ticket(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response;
 
-    /// Goes back to the application without a ticket.
+    /// Sends the browser back to the service without a ticket.
     fn send_without_ticket(&self, context: &RequestContext<'_>, reason: NoTicketReason)
     -> Response;
 
-    /// The other spelling of the user's name, if the service would get an identifier that was stored for that spelling.
+    /// Returns the other spelling of the user's name, if the service would get an identifier that
+    /// was stored for that spelling.
     fn find_conflicting_name(
         &self,
         _context: &RequestContext<'_>,
@@ -65,8 +69,8 @@ pub trait ServiceResponder: Debug + Send + Sync {
         None
     }
 
-    /// What the application learns about somebody who typed the password at this time; `None` if nobody has to allow it, or to
-    /// be told.
+    /// Returns what would be released to the service, or `None` if neither consent nor a notice is
+    /// needed.
     fn consent_request(
         &self,
         _context: &RequestContext<'_>,
@@ -76,67 +80,70 @@ pub trait ServiceResponder: Debug + Send + Sync {
         None
     }
 
-    /// What people read about the application beside what it learns, and the address that gets it; `None` if the definition says it.
+    /// Returns the service details and the recipient URL for the consent page, or `None` to use
+    /// those of the definition.
     fn recipient(&self, _context: &RequestContext<'_>) -> Option<(ServiceInfo, &str)> {
         None
     }
 
-    /// The same request for the login page, now that the person has typed the password for it; `None` if it has not changed.
+    /// Returns the login request as it is after the user has entered the password, or `None` if it
+    /// is unchanged.
     fn flow_after_password(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
         None
     }
 
-    /// If the service wants the user to choose an account: the same request for a login with another one.
+    /// If the service requested account selection, returns the request for a login with another
+    /// account.
     fn flow_for_other_account(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
         None
     }
 
-    /// The name that the person probably types.
+    /// Returns a user name with which to prefill the form.
     fn login_hint(&self) -> Option<&str> {
         None
     }
 }
 
-/// Why the browser goes back to an application without a ticket.
+/// Why the browser returns to a service without a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoTicketReason {
-    /// The application asked that no page is shown, but one would be necessary.
+    /// The service requested a passive login, but a page would be needed.
     InteractionRequired,
-    /// The same, and the page would ask what the application may learn.
+    /// The service requested a passive login, but the consent page would be needed.
     ConsentRequired,
-    /// The person does not allow what the application would learn.
+    /// The user declined the attribute release.
     Declined,
-    /// The person may not use the application.
+    /// The user may not access the service.
     AccessDenied,
 }
 
-/// An application that a person wants to use.
+/// The service for which a user logs in.
 #[derive(Debug, Clone)]
 pub struct LoginTarget {
-    /// What the application calls itself, such as its service URL. Tickets are issued for it.
+    /// The identifier that the service sent, such as its URL. Tickets are issued for it.
     pub address: String,
-    /// Its definition.
+    /// The service definition.
     pub service: Arc<RegisteredService>,
-    /// Whether the application requires fresh credentials, whatever the rest of the request says.
+    /// Whether the service requires fresh credentials, regardless of the other parameters.
     pub renew: bool,
-    /// The way there.
+    /// Builds the protocol's response to the service.
     pub responder: Arc<dyn ServiceResponder>,
 }
 
 /// Why a login request is refused.
 #[derive(Debug)]
 pub enum LoginRefusal {
-    /// The request is malformed; the text says how.
+    /// The request is malformed, for the given reason.
     Malformed(String),
-    /// The application is not registered, or is closed now.
+    /// The service is not registered, or is currently closed.
     ServiceNotAllowed,
-    /// The request does not come from the application that it names.
+    /// The request does not come from the service that it names.
     Untrusted,
-    /// The application is closed now, and its definition names another URL for its users.
+    /// The service is closed, and its definition redirects users to this URL.
     Redirect(String),
-    /// Castor could not answer the application after the sign-in.
+    /// Castor would be unable to respond to the service after the login.
     NotConfigured,
-    /// The server that knows the service does not answer. The user should try again.
+    /// The server that has the service's metadata does not respond. The user should try again.
     Unavailable,
 }
 
@@ -156,16 +163,16 @@ impl LoginTarget {
 }
 
 impl RequestContext<'_> {
-    /// What people read as the name of an application of which they were told.
+    /// Returns the display name of a service in a stored notice.
     pub fn notice_display_name(&self, service: &str) -> Option<String> {
         let mut protocols = self.sso.protocols.iter();
         protocols.find_map(|protocol| protocol.display_name(self, service))
     }
 
-    /// Checks that a service may be used at all with this request.
+    /// Checks that a service is open to this request, regardless of the user.
     ///
     /// # Errors
-    /// It may not. That is recorded.
+    /// Returns the refusal, which has already been audited.
     pub fn check_open(
         &self,
         address: &str,
@@ -187,7 +194,7 @@ impl RequestContext<'_> {
         }))
     }
 
-    /// Records that no definition covers an application.
+    /// Audits that no definition matches a service, and returns the refusal.
     pub fn refuse_unregistered(&self, address: &str) -> LoginRefusal {
         self.audit_refusal(
             AuditAction::ServiceAccessEnforcementTriggered,

@@ -1,4 +1,5 @@
-//! Sends the logout requests of one session, repeats failed ones, and records which applications have been told.
+//! Sends the logout requests of one session, retries failed ones, and records which services were
+//! notified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +20,11 @@ use castor_ops::audit::{AuditAction, AuditEvent, mask_tickets};
 use castor_ops::outbound::{CallError, CallPurpose, CallTarget, OutboundRequest, PostBody};
 use castor_util::clock;
 
-/// Pause before the second attempt; each further pause is five times as long.
+/// Each further delay is five times as long.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// If some nodes did not learn in time that a session had ended, they may know further applications. After these
-/// pauses, this node looks for them.
+/// Nodes that the end of a session did not reach in time may know of more visited services. This
+/// node checks for them after each of these delays.
 const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_secs(5),
     Duration::from_secs(60),
@@ -33,11 +34,9 @@ const RECHECK_DELAYS: [Duration; 3] = [
 /// The result of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeliveryOutcome {
-    /// The application has the request.
     Delivered,
-    /// The application answered that it does not accept the request; another attempt would not help.
+    /// The service rejected the request, so a retry would not help.
     Refused,
-    /// The attempt failed, but another one may succeed.
     TransientFailure,
     /// The URL cannot be called.
     PermanentFailure,
@@ -47,24 +46,24 @@ enum DeliveryOutcome {
 pub(super) struct LogoutJob {
     shared: Arc<SloShared>,
     end: SessionEnd,
-    /// Applications to record as settled with the next attempt: the browser tells them, or they need no request.
+    /// Services to mark as settled after the next attempt, including those that the browser
+    /// notifies or that need no request.
     settled: Vec<(ServiceKey, WallMs)>,
     remaining: Vec<LogoutRecipient>,
-    /// Applications whose requests cannot be written yet.
+    /// Services whose requests cannot be built yet.
     deferred: Vec<DeferredRecipient>,
     delivered: usize,
     front: usize,
     /// Whether a browser carries the front-channel requests.
     has_browser: bool,
-    /// Applications that could not be told.
     failed: Vec<UndeliveredLogout>,
-    /// Returned when every known application has been told or given up.
+    /// Released when every known service has been notified or given up on.
     permit: Option<(OwnedSemaphorePermit, PendingGaugeGuard)>,
-    /// Learns whether the first attempt has told everybody.
+    /// Receives whether the first attempt notified all services.
     confirmation: Option<oneshot::Sender<bool>>,
 }
 
-/// Counts as waiting until it is dropped.
+/// Decrements the gauge of pending sessions on drop.
 struct PendingGaugeGuard(prometheus::IntGauge);
 
 impl Drop for PendingGaugeGuard {
@@ -74,7 +73,6 @@ impl Drop for PendingGaugeGuard {
 }
 
 impl SloShared {
-    /// The URLs that the browser fetches.
     pub(super) fn front_channel_requests(
         &self,
         end: &SessionEnd,
@@ -123,7 +121,7 @@ impl SloShared {
                 scope: recipient.reach,
                 allow_http: true,
                 body: Some(body),
-                // A CAS application has the request, whatever it answers.
+                // The response body of a CAS service is irrelevant.
                 max_response_bytes: recipient.message.as_ref().map_or(0, |_| MAX_RESPONSE_BYTES),
             };
             self.deps.outbound.call(request).await
@@ -161,7 +159,8 @@ fn classify(result: &Result<StatusCode, CallError>) -> DeliveryOutcome {
         Ok(StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS) => {
             DeliveryOutcome::TransientFailure
         }
-        // To follow a redirect means to send a GET without the logout request, so it counts as a refusal.
+        // Following a redirect would send a GET without the logout request, so it is treated as a
+        // refusal.
         Ok(status) if status.is_client_error() || status.is_redirection() => {
             DeliveryOutcome::Refused
         }
@@ -185,7 +184,8 @@ impl LogoutJob {
             sessions.with_label_values(&[end.reason.as_str()]).inc();
         }
         let guard = PendingGaugeGuard(metrics.waiting.clone());
-        // They are on the page that the browser shows. Nothing reports whether the browser fetched them.
+        // Front-channel requests are settled at once, because nothing reports whether the browser
+        // sent them.
         let front = plan
             .front
             .iter()
@@ -238,7 +238,7 @@ impl LogoutJob {
         }
     }
 
-    /// Adds applications that were not known before.
+    /// Adds the visited services that were replicated after the logout.
     fn add_late_visits(&mut self) {
         let deps = &self.shared.deps;
         let visited = &self.end.visited;
@@ -255,7 +255,7 @@ impl LogoutJob {
         self.add_plan(plan);
     }
 
-    /// Adds requests after the browser has gone.
+    /// Adds requests when the browser is no longer available.
     fn add_plan(&mut self, plan: LogoutPlan) {
         for _ in &plan.front {
             self.shared.deps.metrics.count("front", "no_browser");
@@ -270,7 +270,7 @@ impl LogoutJob {
         }
     }
 
-    /// Writes the requests that could not be written before.
+    /// Tries again to build the deferred requests.
     fn rebuild_deferred(&mut self, is_last: bool) {
         let deferred = std::mem::take(&mut self.deferred);
         if deferred.is_empty() {
@@ -287,7 +287,7 @@ impl LogoutJob {
         }
     }
 
-    /// Another node may take over an application that could not be told.
+    /// Logs a failure. The service is not marked as settled, so another node may take it over.
     fn give_up(&mut self, failure: UndeliveredLogout) {
         // Log reference: tickets/slo-failed | A logout request failed. The field `why` has the reason | See
         // [Single logout](../operating/sessions.md#single-logout)
@@ -301,7 +301,7 @@ impl LogoutJob {
         self.failed.push(failure);
     }
 
-    /// Sends the remaining requests, repeats failed ones, and records the result.
+    /// Sends the remaining requests with retries, and audits the result.
     async fn deliver_all(&mut self) {
         let retries = self.shared.deps.config.load().logout.retries;
         let mut delay = INITIAL_RETRY_DELAY;
@@ -321,7 +321,7 @@ impl LogoutJob {
         self.audit();
     }
 
-    /// Sends all remaining requests at the same time; the module `outbound` limits their number.
+    /// Sends all remaining requests concurrently. The outbound client limits their number.
     async fn attempt(&mut self, is_last: bool) {
         let shared = Arc::clone(&self.shared);
         let _permit = shared.active.acquire().await;
@@ -368,8 +368,8 @@ impl LogoutJob {
         }
     }
 
-    /// Records which applications have been told, so that no other node tells them again. An application with several
-    /// URLs counts as told when all of them are done.
+    /// Marks services as notified, so that no other node notifies them again. A service with
+    /// several URLs is marked when all of them are done.
     async fn mark_settled(&mut self) {
         let remaining = &self.remaining;
         let is_remaining =

@@ -12,10 +12,10 @@ use miniz_oxide::deflate::compress_to_vec_zlib;
 
 use castor_web::form;
 
-/// Longest encoded body, including the name of the parameter.
+/// Applies to the encoded body, including the name of the parameter.
 pub(super) const MAX_BODY_BYTES: usize = 1023;
 
-/// Longest user name that is sent, in its encoded form.
+/// Applies to the encoded user name.
 const MAX_USER_BYTES: usize = 100;
 
 /// The default of zlib, a compromise between time and size.
@@ -24,21 +24,17 @@ const COMPRESSION_LEVEL: u8 = 6;
 /// Sent in place of a user name that is unknown or too long.
 const NOT_USED: &str = "@NOT_USED@";
 
-/// The content of a request.
 #[derive(Debug, Clone)]
 pub(super) struct CasLogoutRequest<'a> {
-    /// The request's id.
     pub(super) id: &'a str,
-    /// The time of the request.
     pub(super) now: jiff::Timestamp,
-    /// The person as the application knows them.
+    /// The user's name at the service.
     pub(super) user: Option<&'a str>,
-    /// The service ticket that the application got.
+    /// The service ticket that the service received.
     pub(super) ticket: &'a str,
 }
 
 impl CasLogoutRequest<'_> {
-    /// The XML document.
     pub(super) fn xml(&self) -> String {
         let user = self.user.filter(|user| is_valid_xml_text(user)).map(escape);
         let user = user.filter(|user| form::encode(user).len() <= MAX_USER_BYTES);
@@ -54,7 +50,7 @@ impl CasLogoutRequest<'_> {
         )
     }
 
-    /// The form body of a back-channel request.
+    /// Returns the form body of a back-channel request.
     pub(super) fn body(&self) -> String {
         let encode = |message: &Self| format!("logoutRequest={}", form::encode(&message.xml()));
         let body = encode(self);
@@ -65,14 +61,14 @@ impl CasLogoutRequest<'_> {
         encode(&Self { user, ..*self })
     }
 
-    /// A logout URL with the parameters of a front-channel request.
+    /// Appends the parameters of a front-channel request to a logout URL.
     pub(super) fn front_channel_url(&self, url: &str) -> String {
         let (base, fragment) = match url.split_once('#') {
             Some((base, fragment)) => (base, Some(fragment)),
             None => (url, None),
         };
         let separator = if base.contains('?') { '&' } else { '?' };
-        // The format of zlib with its header, because the Java client reads no other.
+        // The zlib format with its header, which is the only one that the Java client reads.
         let compressed = compress_to_vec_zlib(self.xml().as_bytes(), COMPRESSION_LEVEL);
         let compressed = form::encode(&STANDARD.encode(compressed));
         let time = self.now.as_millisecond();
@@ -86,7 +82,6 @@ impl CasLogoutRequest<'_> {
     }
 }
 
-/// Whether XML allows every character of the text.
 fn is_valid_xml_text(text: &str) -> bool {
     text.chars().all(|c| {
         matches!(c, ' '..='\u{7e}' | '\u{a0}'..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)

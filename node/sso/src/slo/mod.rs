@@ -1,15 +1,16 @@
-//! Single logout: tells the visited applications that a session has ended.
+//! Single logout: notifies the visited services that a session has ended.
 //!
-//! The request that ends a session starts the logout requests and does not wait for the applications. Each application
-//! is told once, by the node that took the logout, which also records that. If this node fails before it is done, or if
-//! the session expired, replication gives the rest to another node (rule 15b).
+//! The request that ends a session starts the logout requests, but does not wait for them. The
+//! logout owner notifies each service once and records that it has done so. If that node fails
+//! first, or if the session expired, replication assigns the remaining services to another node
+//! (rule 15b).
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | [`recipients`] | decides how each application is told |
-//! | [`message`] | the request, byte for byte |
-//! | [`deliver`] | sends requests, repeats them, and records which applications have been told |
-//! | [`saml_response`] | what a SAML application answers |
+//! | [`recipients`] | chooses the channel for each service |
+//! | [`message`] | the exact format of the CAS logout request |
+//! | [`deliver`] | sends and retries requests, and records deliveries |
+//! | [`saml_response`] | parses the response of a SAML SP |
 
 mod deliver;
 mod message;
@@ -42,36 +43,38 @@ pub use metrics::SloMetrics;
 use deliver::LogoutJob;
 use recipients::LogoutPlan;
 
-/// Most ended sessions whose applications have not all been told; further ones are dropped and counted.
+/// Limits the ended sessions with outstanding logout requests. Further ones are dropped and
+/// counted.
 const MAX_PENDING_SESSIONS: u32 = 4096;
 
-/// Most of these sessions whose applications are called at the same time.
+/// Limits the sessions whose logout requests are sent concurrently.
 const MAX_ACTIVE_SESSIONS: usize = 512;
 
-/// Most sessions that are checked again later because some nodes did not learn in time that they had ended. Further
-/// ones are not checked.
+/// Limits the sessions that are checked again because their end did not reach all nodes in time.
+/// Further ones are not checked.
 const MAX_RECHECKS: usize = 4096;
 
-/// How long a logout waits at most to learn which URLs a node may call.
+/// How long a logout may take to determine which URLs this node is allowed to call.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the page after a logout waits at most for the answers of the applications. People hardly notice it.
+/// How long the logout page waits for the services to respond. Short enough to be barely
+/// noticeable.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Why a session ended; label of the metric.
+/// Why a session ended. Used as a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SessionEndReason {
-    /// The person signed out.
+    /// The user logged out.
     Logout,
     /// An operator ended it.
     Operator,
-    /// Another user signed in with the same browser.
+    /// Another user logged in with the same browser.
     Replaced,
-    /// The person had more sessions than allowed.
+    /// The user exceeded the session limit.
     Limit,
     /// The session expired.
     Expired,
-    /// The node that took the logout has failed.
+    /// The logout owner failed, and this node took over.
     TakenOver,
 }
 
@@ -93,23 +96,23 @@ impl SessionEndReason {
 pub struct SessionEnd {
     /// The key of the session in the replicas.
     pub key: TicketKey,
-    /// Its masked id, for the audit record.
+    /// The masked ticket id, for the audit log.
     pub masked: String,
-    /// The person. Without it, logout requests contain no user name.
+    /// If `None`, logout requests contain no user name.
     pub principal: Option<User>,
-    /// The visited applications.
+    /// The visited services.
     pub visited: VisitedServices,
-    /// Whether some nodes do not know yet that the session has ended. They may know further applications.
+    /// Whether the end has not reached all nodes. The others may know of more visited services.
     pub partial: bool,
     /// Why the session ended.
     pub reason: SessionEndReason,
-    /// Who ended the session, for the audit record.
+    /// Who ended the session, for the audit log.
     pub origin: LogoutOrigin,
-    /// The application that asked for the end, which needs no request.
+    /// The service that requested the logout, and so needs no notification.
     pub requester: Option<String>,
 }
 
-/// Who ended a session, for the audit record.
+/// Who ended a session, for the audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogoutOrigin {
     /// The operator who ended it; `None` for the owner of the session.
@@ -120,71 +123,72 @@ pub struct LogoutOrigin {
     pub request: Option<String>,
 }
 
-/// A logout request for an application that does not speak CAS.
+/// A logout request in a protocol other than CAS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogoutMessage {
-    /// Where it goes.
+    /// The logout endpoint of the service.
     pub url: String,
-    /// Who takes it there.
+    /// How the request is delivered.
     pub channel: LogoutChannel,
 }
 
-/// Who takes a letter to an application.
+/// How a logout request reaches a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogoutChannel {
-    /// This node posts it.
+    /// This node posts the request.
     Back {
-        /// The networks into which it may go.
+        /// The networks that the request may reach.
         reach: NetworkScope,
         /// The body of the request.
         body: PostBody,
-        /// For the browser, where no node may call the URL.
+        /// A front-channel request to use if the node may not call the URL.
         fallback: Option<Box<LogoutMessage>>,
     },
-    /// The browser goes there. The protocol of the application writes the request from this text when its turn comes.
+    /// The browser visits the service. The protocol builds the request from this serialized task
+    /// just before that.
     Redirect(String),
     /// The browser loads the URL in a frame.
     Frame,
 }
 
-/// Why there is no letter.
+/// Why a service gets no logout request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoLogoutMessage {
-    /// The application has asked for the logout itself.
+    /// The service requested the logout itself.
     Requester,
-    /// The application wants none.
+    /// The service does not want logout requests.
     NotNeeded,
-    /// The application takes no logout requests.
+    /// The service has no logout endpoint.
     NoEndpoint,
-    /// It cannot be written now; says why.
+    /// The request cannot be built at the moment, for the given reason.
     Unavailable(String),
 }
 
-/// The session and the application that a letter is about.
+/// The input for building a logout request.
 pub struct LogoutVisit<'a> {
-    /// The application.
+    /// The service definition.
     pub service: &'a Arc<RegisteredService>,
-    /// What the session knows of it.
+    /// The session's record of the visit.
     pub usage: &'a ServiceUse,
     /// The key of the session in the replicas.
     pub session: &'a TicketKey,
-    /// The name of the user there.
+    /// The user's name at the service.
     pub user: UserView<'a>,
     /// The id for the request.
     pub id: String,
-    /// The date and time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Writes letters for a protocol.
+/// Builds the logout requests of one protocol.
 pub trait LogoutMessageBuilder: std::fmt::Debug + Send + Sync {
-    /// Whether the application speaks this protocol.
+    /// Returns whether the service uses this protocol.
     fn supports(&self, service: &RegisteredService) -> bool;
 
-    /// The letter that ends a visit.
+    /// Builds the logout request for a visit.
     ///
     /// # Errors
-    /// [`NoLogoutMessage`]
+    /// Returns the reason if there is no request to send.
     fn build(
         &self,
         config: &Config,
@@ -195,42 +199,44 @@ pub trait LogoutMessageBuilder: std::fmt::Debug + Send + Sync {
 /// A front-channel logout request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrontChannelRequest {
-    /// Name of the application.
+    /// The name of the service.
     pub name: String,
-    /// The URL that the browser fetches; contains the service ticket of the application.
+    /// The URL that the browser fetches. It contains the service ticket.
     pub url: String,
-    /// The browser must go there itself, with a request that the protocol of the application writes from this text.
-    /// `None` if it is enough to load the URL.
+    /// Set if the browser has to navigate to the service. The protocol builds the request from this
+    /// serialized task.
     pub task: Option<String>,
-    /// Whether the browser loads it in a frame, and not as a picture: the answer may have scripts that sign the person out.
+    /// Whether to load the URL in a frame rather than as an image, because the response may log the
+    /// user out by script.
     pub framed: bool,
 }
 
-/// What is left to the browser after a session has ended.
+/// The part of a single logout that involves the browser.
 #[derive(Debug, Default)]
 pub struct BrowserLogout {
-    /// The logout requests that it has to send.
+    /// The logout requests that the browser has to send.
     pub front: Vec<FrontChannelRequest>,
-    /// Whether there are applications that nobody can tell.
+    /// Whether some services cannot be notified.
     pub has_undelivered: bool,
-    /// Whether all applications know of the end, but those to which the browser goes itself.
+    /// Whether all services confirm the logout, apart from those that the browser navigates to.
     pub confirmation: LogoutConfirmation,
 }
 
-/// Says whether all applications have taken their logout requests.
+/// Reports whether all services have accepted their logout requests.
 #[derive(Debug, Default)]
 pub enum LogoutConfirmation {
-    /// Some get none, or nobody will learn it.
+    /// Some services get no request, or their result cannot be observed.
     #[default]
     Never,
-    /// None needs one.
+    /// No service needs a back-channel request.
     NotNeeded,
-    /// This node is sending them.
+    /// This node is sending the requests.
     Pending(oneshot::Receiver<bool>),
 }
 
 impl LogoutConfirmation {
-    /// Whether they have. Waits a moment for their answers, if `may_wait`.
+    /// Returns whether all services have confirmed. With `may_wait`, waits briefly for their
+    /// responses.
     pub async fn is_confirmed(self, may_wait: bool) -> bool {
         match self {
             Self::Pending(receiver) if may_wait => {
@@ -248,22 +254,22 @@ pub struct SingleLogout {
     shared: Arc<SloShared>,
 }
 
-/// What single logout needs.
+/// The components that single logout uses.
 #[derive(Debug)]
 pub struct SloDependencies {
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
-    /// The applications that have been told, and those that have not.
+    /// Tracks which services have been notified.
     pub tickets: Tickets,
     /// The service definitions.
     pub services: Arc<ServiceRegistry>,
-    /// Calls to applications.
+    /// The HTTP client for back-channel requests.
     pub outbound: OutboundClient,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
     /// Counters.
     pub metrics: SloMetrics,
-    /// Writes to applications that do not speak CAS.
+    /// The builders for protocols other than CAS.
     pub builders: Vec<Arc<dyn LogoutMessageBuilder>>,
 }
 
@@ -281,7 +287,7 @@ impl SloShared {
         has_recipients && self.deps.config.load().logout.tell_applications
     }
 
-    /// How these applications of a session are told.
+    /// Decides how each of the visited services is notified.
     fn plan(&self, end: &SessionEnd, visited: &VisitedServices) -> LogoutPlan {
         let SloDependencies {
             services, tickets, ..
@@ -311,7 +317,7 @@ impl SloShared {
         })
     }
 
-    /// Gives the browser the requests that no node may post.
+    /// Moves requests to the front channel if this node may not call their URL.
     async fn fall_back_to_front_channel(&self, plan: &mut LogoutPlan) {
         let deadline = clock::timer_now() + LOOKUP_TIMEOUT;
         for mut recipient in std::mem::take(&mut plan.back) {
@@ -331,7 +337,7 @@ impl SloShared {
                     Err(_) => false,
                 }
             };
-            // Without an answer in time, the node tries.
+            // If the lookup times out, try the back channel.
             if tokio::time::timeout_at(deadline, allowed)
                 .await
                 .unwrap_or(true)
@@ -364,15 +370,15 @@ impl SingleLogout {
         slo
     }
 
-    /// Sends the logout requests of a session that ended without a browser. Does not wait for them. Returns the applications
+    /// Starts the logout requests for a session that ended without a browser. Returns the services
     /// that get one.
     pub fn notify(&self, end: SessionEnd) -> Vec<ServiceKey> {
         let permit = self.try_reserve(&end);
         permit.map_or_else(Vec::new, |permit| self.spawn_job(permit, end))
     }
 
-    /// Sends the logout requests of a session that ended in a browser. Returns those that the browser has to send, and
-    /// does not wait for the others.
+    /// Starts the back-channel requests for a session that ended in a browser, and returns the
+    /// front-channel requests.
     pub async fn notify_with_browser(&self, end: SessionEnd) -> BrowserLogout {
         let shared = &self.shared;
         let Some(permit) = self.try_reserve(&end) else {
@@ -407,7 +413,8 @@ impl SingleLogout {
         browser
     }
 
-    /// Waits at most `limit` until every application has been told or given up. Another node takes over the rest.
+    /// Waits up to `timeout` for pending logout requests. Another node takes over those that
+    /// remain.
     pub async fn drain(&self, timeout: Duration) {
         let all = self.shared.pending.acquire_many(MAX_PENDING_SESSIONS);
         if tokio::time::timeout(timeout, all).await.is_err() {
@@ -415,7 +422,7 @@ impl SingleLogout {
         }
     }
 
-    /// `None` if nobody is to be told, or if too many sessions are waiting.
+    /// Returns `None` if there is no service to notify, or if too many sessions are pending.
     fn try_reserve(&self, end: &SessionEnd) -> Option<OwnedSemaphorePermit> {
         let shared = &self.shared;
         if !shared.needs_notification(end) {
@@ -434,7 +441,7 @@ impl SingleLogout {
         permit
     }
 
-    /// Without a browser. Returns the applications to which this node sends a request.
+    /// Starts a job without a browser. Returns the services that get a back-channel request.
     fn spawn_job(&self, permit: OwnedSemaphorePermit, end: SessionEnd) -> Vec<ServiceKey> {
         let shared = &self.shared;
         let plan = shared.plan(&end, &end.visited);

@@ -1,4 +1,4 @@
-//! Decides how each application of a session is told.
+//! Chooses how each visited service of a session is notified.
 
 use std::sync::Arc;
 
@@ -13,30 +13,31 @@ use castor_services::url::strip_jsessionid;
 use castor_user::User;
 use castor_web::headers;
 
-/// How the addresses of the console and of the account page begin. They end with the session.
+/// The console and the account page need no logout request, because they use the SSO session
+/// itself.
 const BUILT_IN_SCHEME: &str = "castor://";
 
-/// A logout request to one URL of an application.
+/// A logout request to one URL of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LogoutRecipient {
     pub(super) key: ServiceKey,
     pub(super) stamp: WallMs,
     pub(super) ticket: String,
-    /// The user name under which the application knows the person.
+    /// The user's name at the service.
     pub(super) user: Option<String>,
     pub(super) url: String,
     pub(super) reach: NetworkScope,
-    /// Name of the application.
+    /// The name of the service.
     pub(super) name: String,
-    /// The request, if it is not one of CAS.
+    /// `None` for a CAS service.
     pub(super) message: Option<LogoutMessage>,
 }
 
-/// An application whose request could not be written.
+/// A service whose logout request could not be built yet.
 #[derive(Debug, Clone)]
 pub(super) struct DeferredRecipient {
     pub(super) visit: (ServiceKey, ServiceUse),
-    /// Name of the application.
+    /// The name of the service.
     pub(super) name: String,
     pub(super) reason: String,
 }
@@ -48,21 +49,21 @@ pub(super) struct LogoutPlan {
     pub(super) back: Vec<LogoutRecipient>,
     /// Front-channel requests, sent by the browser.
     pub(super) front: Vec<LogoutRecipient>,
-    /// Front-channel requests that no browser would send to their URL.
+    /// Front-channel requests whose URL a browser cannot fetch.
     pub(super) unreachable: Vec<LogoutRecipient>,
-    /// Applications without a request: they are disabled, no longer registered, or do not want one.
+    /// Services that get no request, because they are disabled, no longer registered, or do not
+    /// want one.
     pub(super) skipped: Vec<(ServiceKey, WallMs)>,
-    /// Applications whose requests may be written later.
     pub(super) deferred: Vec<DeferredRecipient>,
-    /// Whether an application keeps its session because it cannot be told.
+    /// Whether a service keeps its session because it cannot be notified.
     pub(super) has_undelivered: bool,
-    /// Whether an application keeps its session because it wants no request, or has no definition.
+    /// Whether a service keeps its session because it wants no request or has no definition.
     has_opted_out: bool,
 }
 
 impl LogoutPlan {
-    /// Sorts the applications of a session by their current definitions. `write` writes the request for an application
-    /// that does not speak CAS.
+    /// Classifies the visited services by their current definitions. `build` creates the request
+    /// for a protocol other than CAS.
     pub(super) fn new(
         registry: &ServiceRegistry,
         principal: Option<&User>,
@@ -126,7 +127,8 @@ impl LogoutPlan {
 }
 
 impl LogoutPlan {
-    /// Whether every application that needs a request gets one to which it answers. Nothing says what became of pictures and frames.
+    /// Returns whether every service that needs a request will also respond. Images and frames give
+    /// no feedback.
     pub(super) fn can_be_confirmed(&self) -> bool {
         let responds = |recipient: &LogoutRecipient| {
             let channel = recipient.message.as_ref().map(|message| &message.channel);
@@ -135,7 +137,7 @@ impl LogoutPlan {
         !self.has_undelivered && !self.has_opted_out && self.front.iter().all(responds)
     }
 
-    /// An application that does not speak CAS.
+    /// Adds a service that uses a protocol other than CAS.
     fn add_message(
         &mut self,
         (key, usage): (ServiceKey, &ServiceUse),
@@ -185,7 +187,7 @@ impl LogoutPlan {
     }
 }
 
-/// The networks into which a call to the service URL may go.
+/// Returns the networks that a request to the service URL may reach.
 fn reach(service: &RegisteredService, url: &str) -> NetworkScope {
     if service.pins_host(&strip_jsessionid(url)) {
         NetworkScope::AllowPrivate
@@ -260,7 +262,7 @@ mod tests {
             visit(6, "app://phone/"),
             visit(8, "https://gone.edu/"),
             visit(9, "https://10.0.0.1/"),
-            // Another definition covers the URL by now.
+            // This URL now matches another definition.
             visit(9, "https://a.edu/old"),
         ];
         let plan = LogoutPlan::new(&registry, Some(&principal), &visited, |_, _| {

@@ -1,13 +1,13 @@
-//! What an application that speaks SAML answers when a node posts it a logout request.
+//! Parses a SAML SP's response to a back-channel logout request.
 
 use castor_saml::message::LogoutResponse;
 use castor_saml::namespace::PROTOCOL;
 use castor_saml::xml::{Element, XmlLimits, parse};
 
-/// Most bytes of an answer that are read.
 pub(super) const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 
-/// Why the application did not end the session. An answer that says nothing about it counts as consent.
+/// Returns why the SP did not end its session. A body without a `LogoutResponse` is treated as
+/// success.
 pub(super) fn find_refusal(body: &[u8]) -> Option<String> {
     let envelope = parse(body, &XmlLimits::MESSAGE).ok()?;
     let mut messages = envelope.elements().flat_map(Element::elements);

@@ -1,16 +1,15 @@
-//! Describes an application that could not be told, for the log and the audit record: name, URL and reason.
+//! Describes undelivered logout requests for the log and the audit log.
 
 use super::recipients::{DeferredRecipient, LogoutRecipient};
 use castor_services::url::{path_end, strip_jsessionid};
 use castor_url::Url;
 
-/// Most characters of each part.
 const MAX_FIELD_CHARS: usize = 160;
 
-/// Longest list, in bytes, without the number of applications that are left out. The audit record cuts longer texts.
+/// Excludes the count of omitted services. The audit log truncates longer texts.
 const MAX_LIST_BYTES: usize = 1_500;
 
-/// An application that could not be told.
+/// A service that could not be notified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct UndeliveredLogout {
     /// Name of its service definition.
@@ -26,7 +25,6 @@ impl UndeliveredLogout {
         Self::new(&recipient.name, &recipient.url, reason)
     }
 
-    /// An application whose request could not be written.
     pub(super) fn from_deferred(deferred: &DeferredRecipient) -> Self {
         Self::new(&deferred.name, &deferred.visit.1.url, &deferred.reason)
     }
@@ -44,7 +42,7 @@ impl UndeliveredLogout {
     }
 }
 
-/// A list of applications in one line.
+/// Formats the failures as one line.
 pub(super) fn format_list(failures: &[UndeliveredLogout]) -> String {
     let mut text = String::new();
     for (index, failure) in failures.iter().enumerate() {

@@ -1,19 +1,21 @@
-//! The kinds of second factors. Each has a folder here that says what it needs of the store, of pages and of the audit log.
+//! The kinds of second factors. Each submodule implements storage, pages and audit notes for one
+//! kind.
 //!
-//! | another kind needs | in |
+//! | a new kind needs | in |
 //! |---|---|
-//! | its names | [`Factor`], where the compiler asks for the rest |
-//! | a [`FactorKind`], with its page for `/account` | a folder here |
-//! | its texts for `/account` | `node/web/templates/account.*.toml` |
-//! | a field in [`MfaRecord`], where nodes keep it | `record.rs` |
-//! | its part of the page that asks for a factor, and texts for mails | `node/web/templates/factor.html`, `messages.*.toml` |
-//! | names in the console | `node/operators/templates/console/*.toml`: `demand_`, `factor_`, `factors_` |
+//! | its names | [`Factor`]; the compiler then reports what else is missing |
+//! | a [`FactorKind`], with its page for `/account` | a submodule here |
+//! | messages for `/account` | `node/web/templates/account.*.toml` |
+//! | a field in [`MfaRecord`] | `record.rs` |
+//! | its part of the MFA page, and email messages | `node/web/templates/factor.html`, `messages.*.toml` |
+//! | labels in the console | `node/operators/templates/console/*.toml`: `demand_`, `factor_`, `factors_` |
 //!
-//! Tests name the texts that are missing. If an answer has to fit other random values than a [`ChallengeSeed`] has, they go there. A kind
-//! that people bring along from another server also has a part in `operators.rs`.
+//! Tests report missing messages. Any other random values that a response depends on belong in
+//! [`ChallengeSeed`]. A kind that can be imported from another server also needs code in
+//! `operators.rs`.
 //!
-//! Recovery codes and the pass of the help desk are typed in place of a code, and no application can demand them:
-//! [`recovery`](super::recovery).
+//! Recovery codes and enrollment codes are not kinds: they are entered in place of a TOTP code, and
+//! no service can require them. See [`recovery`](super::recovery).
 
 pub mod code;
 pub mod duo;
@@ -37,19 +39,19 @@ use castor_user::UserName;
 use castor_util::clock::Rng;
 use castor_util::formatting::to_hex;
 
-/// What is ready later.
+/// The boxed future that asynchronous `FactorKind` methods return.
 pub type FactorFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Registers a thing that somebody has proved to have, and returns its name. It can run several times.
+/// Adds a verified authenticator to a record and returns its name. It may be called several times.
 pub type EnrollFn =
     Box<dyn Fn(&mut MfaRecord) -> Result<String, AddAuthenticatorError> + Send + Sync>;
 
-/// Why the answer to [`FactorKind::enrollment_view`] registers nothing.
+/// An error from verifying a new authenticator.
 #[derive(Debug)]
 pub enum EnrollmentError {
-    /// The code is not right, or the key is taken.
+    /// The code was not accepted, or the security key belongs to another user.
     Rejected(CodeVerification),
-    /// The answer of a key does not verify.
+    /// The WebAuthn registration is invalid.
     Webauthn(WebauthnError),
 }
 
@@ -59,48 +61,51 @@ impl From<CodeVerification> for EnrollmentError {
     }
 }
 
-/// A template for `/account` with its name.
+/// Templates for `/account`, as pairs of name and source.
 pub type AccountTemplates = &'static [(&'static str, &'static str)];
 
-/// What a kind of second factor needs. People register *things*, such as an app or a security key.
+/// One kind of second factor. Users enroll *authenticators* of a kind, such as a TOTP app or a
+/// security key.
 pub trait FactorKind: Debug + Sync {
-    /// Whether people can use it with this configuration.
+    /// Returns whether this kind can be used with the configuration.
     fn is_available(&self, config: &Config) -> bool;
 
-    /// Whether the browser needs JavaScript for it.
+    /// Returns whether the browser needs JavaScript.
     fn needs_script(&self) -> bool;
 
-    /// Whether the cluster accepts the same answer only once, whatever page it is for.
+    /// Returns whether the cluster accepts a response only once, regardless of the page that it is
+    /// submitted to.
     fn is_single_use(&self) -> bool;
 
-    /// Most things of one person.
+    /// Returns the maximum number of authenticators per user.
     fn max_per_user(&self) -> usize;
 
-    /// The things of a person.
+    /// Returns the user's authenticators of this kind.
     fn authenticators<'r>(&self, record: &'r MfaRecord) -> Vec<EnrolledAuthenticator<'r>>;
 
-    /// The name of the thing with this id.
+    /// Returns the name of an authenticator, for renaming.
     fn name_mut<'r>(&self, record: &'r mut MfaRecord, id: &str) -> Option<&'r mut String>;
 
-    /// Removes the thing with this id. Returns its name.
+    /// Removes an authenticator and returns its name.
     fn remove(&self, record: &mut MfaRecord, id: &str) -> Option<String>;
 
-    /// The page of `/account` that adds a thing.
+    /// Returns the templates of the enrollment page in `/account`.
     fn account_templates(&self) -> AccountTemplates;
 
-    /// The part of `seed` that it needs, for the hidden field of that page.
+    /// Encodes the part of `seed` that this kind needs, for a hidden field of the enrollment page.
     fn encode_seed(&self, seed: &ChallengeSeed) -> Vec<u8>;
 
-    /// The reverse of [`FactorKind::encode_seed`]; `None` if it is damaged.
+    /// Reverses [`FactorKind::encode_seed`]. Returns `None` if the input is malformed.
     fn decode_seed(&self, encoded: &[u8]) -> Option<ChallengeSeed>;
 
-    /// What a page needs to ask for it. `None` if the person has no thing of this kind.
+    /// Returns the template values for the MFA prompt, or `None` if the user has no authenticator
+    /// of this kind.
     fn challenge_view(&self, context: &FactorContext<'_>) -> Option<Value>;
 
-    /// What a page needs to add a thing.
+    /// Returns the template values for the enrollment page.
     fn enrollment_view(&self, context: &FactorContext<'_>) -> Option<Value>;
 
-    /// Judges the answer to [`FactorKind::challenge_view`].
+    /// Verifies the response to [`FactorKind::challenge_view`].
     fn verify<'a>(
         &'a self,
         factors: &'a MfaManager,
@@ -108,7 +113,7 @@ pub trait FactorKind: Debug + Sync {
         response: FactorResponse<'a>,
     ) -> FactorFuture<'a, FactorOutcome>;
 
-    /// Judges the answer to [`FactorKind::enrollment_view`].
+    /// Verifies the response to [`FactorKind::enrollment_view`].
     fn verify_enrollment<'a>(
         &'a self,
         factors: &'a MfaManager,
@@ -117,73 +122,73 @@ pub trait FactorKind: Debug + Sync {
     ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>>;
 }
 
-/// An app or key of somebody.
+/// An enrolled TOTP authenticator or security key.
 #[derive(Clone, Copy, Debug)]
 pub struct EnrolledAuthenticator<'r> {
-    /// Tells it from all others; for ever the same.
+    /// A unique, permanent id.
     pub id: &'r str,
-    /// What the person calls it.
+    /// The name that the user chose.
     pub name: &'r str,
-    /// When it was registered, in milliseconds since 1970.
+    /// In milliseconds since the Unix epoch.
     pub enrolled_at: u64,
 }
 
-/// For whom a page is.
+/// The context of an MFA prompt or enrollment.
 #[derive(Clone, Copy, Debug)]
 pub struct FactorContext<'a> {
     /// The configuration.
     pub config: &'a Config,
-    /// The host that the browser has asked.
+    /// The host that the browser requested.
     pub host: Option<&'a str>,
-    /// The person, as the session names them.
+    /// The user name as it appears in the session.
     pub user: &'a UserName,
-    /// What the person has registered.
+    /// The user's enrolled factors.
     pub record: &'a MfaRecord,
-    /// What the answer has to fit.
+    /// The values against which the response is verified.
     pub seed: &'a ChallengeSeed,
 }
 
-/// Random values of one page, which the answer has to fit.
+/// The random values of one prompt or enrollment page.
 #[derive(Default)]
 pub struct ChallengeSeed {
-    /// What a new app shares with the cluster, in Base32.
+    /// The shared secret of a new TOTP authenticator, in Base32.
     pub secret: Zeroizing<String>,
-    /// What a key has to sign, in hexadecimal.
+    /// The WebAuthn challenge, in hexadecimal.
     pub challenge: String,
-    /// What new keys call the person, in hexadecimal.
+    /// The WebAuthn user handle for new credentials, in hexadecimal.
     pub handle: String,
-    /// Whether a new key is to work without a password.
+    /// Whether a new credential is enrolled as a passkey.
     pub is_passkey: bool,
 }
 
-/// What somebody has typed, or got from a device.
+/// A user's response to an MFA prompt or enrollment page.
 #[derive(Clone, Copy)]
 pub struct FactorResponse<'a> {
-    /// The text.
+    /// The entered code or the WebAuthn response.
     pub text: &'a str,
-    /// What the person calls a new thing.
+    /// The name that the user chose for a new authenticator.
     pub name: &'a str,
-    /// The same when the answer is sent again.
+    /// Stays the same when the request is retried.
     pub attempt_id: &'a str,
 }
 
-/// What became of an answer.
+/// The result of verifying a second factor.
 #[derive(Debug)]
 pub struct FactorOutcome {
-    /// Whether it is right.
+    /// Whether the response was accepted.
     pub verification: CodeVerification,
-    /// What the audit log has to say about it.
+    /// An additional event for the audit log.
     pub audit_note: Option<(AuditAction, &'static str)>,
 }
 
-/// Without secrets.
+/// Omits the secrets.
 impl Debug for ChallengeSeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ChallengeSeed")
     }
 }
 
-/// Without secrets.
+/// Omits the secrets.
 impl Debug for FactorResponse<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("FactorResponse")
@@ -191,7 +196,8 @@ impl Debug for FactorResponse<'_> {
 }
 
 impl ChallengeSeed {
-    /// Values for somebody who adds a thing. All keys of a person have to call them the same.
+    /// Generates values for an enrollment. An existing user handle is reused, because all
+    /// credentials of a user must share it.
     pub fn new(rng: &Rng, record: &MfaRecord) -> Self {
         let handle = match record.handle.as_str() {
             "" => to_hex(&rng.bytes::<32>()),
@@ -206,7 +212,7 @@ impl ChallengeSeed {
     }
 }
 
-/// What a kind needs.
+/// Returns the implementation of a factor.
 pub fn for_factor(factor: Factor) -> &'static dyn FactorKind {
     match factor {
         Factor::SecurityKey => &key::WebauthnFactor,
@@ -215,7 +221,7 @@ pub fn for_factor(factor: Factor) -> &'static dyn FactorKind {
     }
 }
 
-/// `name`, or with a number if another thing of the person is called so.
+/// Returns `name`, with a number appended if the user already has an authenticator of that name.
 pub(super) fn unique_name(kind: &dyn FactorKind, record: &MfaRecord, name: &str) -> String {
     let authenticators = kind.authenticators(record);
     let is_unused = |name: &String| authenticators.iter().all(|other| other.name != name);

@@ -1,4 +1,4 @@
-//! What a session keeps of an account, and whether the account is still valid later.
+//! Builds the principal of a session from an account, and rechecks the account later.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use castor_services::rules;
 use castor_user::attributes;
 use castor_user::{AccountId, UnknownAttribute, UnknownCause, User};
 
-/// How long a check waits for a source if it can do without.
+/// How long to wait for a source if the request can proceed without it.
 pub(super) const OPTIONAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The user of an account: its attributes, its stable id, and which attributes are unknown.
+/// Builds a principal with the account's attributes and id, and marks the attributes that could not
+/// be loaded as unknown.
 pub fn to_principal(account: ActiveAccount) -> User {
     let mut user = User::from(account.principal);
     let mut unknown = Vec::new();
@@ -55,7 +56,7 @@ pub fn to_principal(account: ActiveAccount) -> User {
     user
 }
 
-/// Removes the attributes that do not fit into a session, after all rules have seen them.
+/// Removes the attributes that do not fit into a session, after evaluating all rules against them.
 pub fn fit_into_session(sso: &Sso, user: &mut User) {
     let (config, services) = (sso.config.load(), sso.services.snapshot());
     let service_conditions = services.iter().flat_map(|service| service.conditions());
@@ -65,7 +66,8 @@ pub fn fit_into_session(sso: &Sso, user: &mut User) {
     );
 }
 
-/// The account of a user who has logged in before; `None` if its source can never be asked, so that the login stands.
+/// Rechecks the account of an authenticated user. Returns `None` if its source has no lookup, in
+/// which case the login remains valid.
 pub(super) async fn check_account(
     context: &RequestContext<'_>,
     user: &User,
@@ -88,9 +90,10 @@ pub(super) async fn check_account(
     }
 }
 
-/// Gives the user of a session the attributes of today. Returns whether an optional source did not answer.
+/// Reloads the attributes of a session's user. Returns whether an optional source was unavailable.
 ///
-/// A browser's session falls back to its own attributes during an outage, because the browser gets those too.
+/// During an outage, a browser session falls back to its stored attributes, which the browser would
+/// get as well.
 pub(super) async fn reload_attributes(
     context: &RequestContext<'_>,
     session: &mut Session,
@@ -119,7 +122,7 @@ async fn load_account(
     let Some(account) = check_account(context, user, &session.tgt.handler).await? else {
         return Ok(None);
     };
-    // Without the id, these may be the attributes of the next owner of the name.
+    // Without the id, the attributes may belong to a later owner of the name.
     if account.details.account_id == AccountId::Unknown && user.login.account_id.id().is_some() {
         return Err(Denial::SourceDown);
     }
@@ -130,7 +133,7 @@ async fn load_account(
     account.map(Some).ok_or(Denial::SourceDown)
 }
 
-/// Whether two records of a user agree, apart from what the login has added.
+/// Compares the attributes of two principals, ignoring the login facts.
 pub(super) fn has_same_attributes(a: &User, b: &User) -> bool {
     let is_subset = |user: &User, superset: &User| {
         let mut entries = user.attributes.iter();
@@ -147,7 +150,8 @@ fn has_unavailable_source(account: &ActiveAccount) -> bool {
 }
 
 impl RequestContext<'_> {
-    /// The stable id of a user. The name is looked up only if the login did not record one.
+    /// Returns the account id of a user. The source is queried only if the login did not record
+    /// one.
     pub async fn identify(&self, user: &User) -> AccountId {
         match user.login.account_id.id() {
             Some(id) => AccountId::Known(id.to_owned()),

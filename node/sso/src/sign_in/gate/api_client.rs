@@ -1,4 +1,4 @@
-//! Logins of programs (REST, ECP). The password and a TOTP code come in one request.
+//! Logins of API clients (REST, ECP), which send the password and a TOTP code in one request.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use castor_user::attributes::Attributes;
 use castor_user::{FactorProof, User};
 use castor_util::boxed;
 
-/// What a program has sent.
+/// The credentials that an API client has sent.
 #[derive(Clone, Copy)]
 pub struct ApiCredentials<'a> {
     /// The user name.
@@ -32,26 +32,26 @@ pub struct ApiCredentials<'a> {
     pub password: &'a str,
     /// A TOTP, recovery or bypass code.
     pub code: Option<&'a str>,
-    /// The service that it names, for the audit log.
+    /// The requested service, for the audit log.
     pub service: Option<&'a str>,
 }
 
-/// Why a program is not logged in. It is recorded.
+/// A failed login of an API client. It has already been audited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApiLoginError {
     /// The user name or the password is missing.
     Missing,
     /// The password or the code is wrong, or the account cannot be used.
     Rejected,
-    /// The rate limit for passwords applies for so many seconds.
+    /// Password attempts are throttled for this many seconds.
     PasswordThrottled(u64),
-    /// The same for codes.
+    /// Code attempts are throttled for this many seconds.
     CodeThrottled(u64),
-    /// No decision is possible now.
+    /// The credentials cannot be verified at the moment.
     Unavailable,
 }
 
-/// A program whose credentials are right.
+/// An authenticated API client.
 pub struct ApiLogin {
     pub(super) principal: User,
     handler: &'static str,
@@ -70,10 +70,10 @@ pub struct UserProfile {
     pub handler: &'static str,
 }
 
-/// Checks the credentials of a program.
+/// Verifies the credentials of an API client.
 ///
 /// # Errors
-/// [`ApiLoginError`]
+/// Fails if they are missing, invalid or throttled, or cannot be verified.
 #[boxed]
 pub async fn authenticate_api_client<'a>(
     context: &'a RequestContext<'_>,
@@ -85,7 +85,7 @@ pub async fn authenticate_api_client<'a>(
         code,
         service,
     } = credentials;
-    // Before the password is checked, so that it is checked once.
+    // Defer first, so that the password is checked only once.
     if context.defer_for_hook().await {
         return Err(ApiLoginError::Unavailable);
     }
@@ -131,7 +131,7 @@ pub async fn authenticate_api_client<'a>(
     })
 }
 
-/// A denial looks like a wrong password, and an interrupt denies.
+/// Reports a denial or an interrupt like an incorrect password.
 async fn run_login_hook(
     context: &RequestContext<'_>,
     user: &mut User,
@@ -214,7 +214,7 @@ async fn verify_code(
 }
 
 impl ApiLogin {
-    /// As in Apereo CAS there is no remember-me, because a program can log in again.
+    /// As in Apereo CAS, there is no remember-me, because an API client can log in again.
     fn into_new_session(self, lifetimes: ServiceLifetimes) -> NewSession {
         NewSession {
             principal: self.principal,
@@ -227,10 +227,10 @@ impl ApiLogin {
         }
     }
 
-    /// Creates a session, and returns its ticket id.
+    /// Creates a session and returns its ticket id.
     ///
     /// # Errors
-    /// Why there is none. It is recorded.
+    /// Returns the denial, which has already been audited.
     #[boxed]
     pub async fn create_session(self, context: &RequestContext<'_>) -> Result<TicketId, Denial> {
         Ok(create_session(
@@ -244,10 +244,10 @@ impl ApiLogin {
         .id)
     }
 
-    /// Creates a session for one service, if the user may use it.
+    /// Creates a session for one service, if the user may access it.
     ///
     /// # Errors
-    /// Why there is none. It is recorded.
+    /// Returns the denial, which has already been audited.
     #[boxed]
     pub async fn create_session_for<'a>(
         self,
@@ -282,10 +282,11 @@ impl ApiLogin {
         )
     }
 
-    /// Returns the user without a session. A password alone reveals nothing about a user who has or needs a second factor.
+    /// Returns the user without creating a session. A password alone reveals nothing about a user
+    /// who has or needs a second factor.
     ///
     /// # Errors
-    /// [`Denial::FactorMissing`]. It is recorded.
+    /// Returns [`Denial::FactorMissing`], which has already been audited.
     pub fn into_profile(self, context: &RequestContext<'_>) -> Result<UserProfile, Denial> {
         let mut user = self.principal;
         let has_unused_factor = self.ownership != RecordOwnership::OtherUser

@@ -1,4 +1,4 @@
-//! Decides what a session is worth at a service now.
+//! Decides whether a session may access a service.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use castor_user::User;
 /// What a session is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AuthorizationPurpose {
-    /// The user's browser or program wants a ticket, an assertion, a code or a page.
+    /// The user's browser or API client requests a ticket, an assertion, a code or a page.
     User,
     /// A service validates the service ticket that was issued at this time.
     Validation(WallMs),
@@ -29,39 +29,41 @@ pub(super) enum AuthorizationPurpose {
     Delegation,
 }
 
-/// A user may use a service now. Its factors are those that have not expired.
+/// Proof that a user may access a service now. Expired factors have been removed from the session.
 pub struct Authorized<'a> {
     session: Cow<'a, Session>,
     service: Arc<RegisteredService>,
 }
 
 impl Authorized<'_> {
-    /// The user, as the service sees them.
+    /// Returns the user as the service sees them.
     pub fn user(&self) -> UserView<'_> {
         UserView::new(&self.service, &self.session.tgt.principal)
     }
 
-    /// The key of the browser's session, from which a protocol derives its own session ids.
+    /// Returns the key of the browser's session, from which a protocol derives its own session ids.
     pub fn session_key(&self) -> TicketKey {
         self.session.browser_session_key()
     }
 
-    /// The ticket time of the authentication; `None` if the IdP did not say it.
+    /// Returns the ticket time of the authentication, or `None` if the external IdP did not report
+    /// it.
     pub fn authenticated_at(&self) -> Option<WallMs> {
         self.session.tgt.authentication_time()
     }
 
-    /// The same for formats that must have a time. If it is unknown, this is the time of the login at Castor.
+    /// Like `authenticated_at`, but falls back to the time of the login at Castor, for formats that
+    /// require a time.
     pub fn logged_in_at(&self) -> WallMs {
         self.session.tgt.authenticated_at
     }
 
-    /// When the session ends at the latest.
+    /// Returns the hard expiry of the session.
     pub fn expires_at(&self) -> WallMs {
         self.session.hard_expiry
     }
 
-    /// Whether it is a remember-me session.
+    /// Returns whether this is a remember-me session.
     pub fn is_remembered(&self) -> bool {
         self.session.tgt.remember_me
     }
@@ -71,7 +73,7 @@ impl Authorized<'_> {
     }
 }
 
-/// Checks the access rules and the MFA demands of a service for a session.
+/// Checks a session against the access rules and MFA requirements of a service.
 pub(super) fn authorize<'a>(
     context: &RequestContext<'_>,
     mut session: Cow<'a, Session>,
@@ -93,12 +95,13 @@ pub(super) fn authorize<'a>(
                 &context.principal_for_request(&session.tgt.principal),
             )?;
         }
-        // The request has the address of the service, so exemptions count as they did for the ticket.
+        // The client address is the service's, so the exemptions from the time of issue apply.
         AuthorizationPurpose::Validation(issued_at) => {
             expire_factors(context, &mut session, issued_at);
             check(&session, &session.tgt.principal)?;
         }
-        // Nobody is there who could present a factor again. So an expired one still admits, but is not reported.
+        // The user is not present to verify a factor again. An expired factor therefore still
+        // grants access, but is not reported.
         AuthorizationPurpose::Delegation => {
             check(&session, &session.tgt.principal)?;
             expire_factors(context, &mut session, now);
@@ -107,7 +110,7 @@ pub(super) fn authorize<'a>(
     Ok(Authorized { session, service })
 }
 
-/// The same decision for a user who has no session yet.
+/// Checks the access rules and MFA requirements for a user, who need not have a session yet.
 pub(super) fn check_access(
     context: &RequestContext<'_>,
     service: &RegisteredService,
@@ -135,7 +138,7 @@ pub(super) fn check_access(
     }
 }
 
-/// Whether a service accepts a session without a new login.
+/// Returns whether a service accepts a session without a new login.
 pub(in crate::sign_in) fn accepts_session(
     context: &RequestContext<'_>,
     session: &Session,

@@ -1,4 +1,5 @@
-//! Creates sessions, for browsers, programs and `offline_access`, and enforces the limit on sessions for each user.
+//! Creates sessions for browsers, API clients and `offline_access`, and enforces the session limit
+//! per user.
 
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketId;
@@ -23,12 +24,12 @@ pub(in crate::sign_in) struct NewSession {
     pub(in crate::sign_in) principal: User,
     pub(in crate::sign_in) handler: &'static str,
     pub(in crate::sign_in) start: LoginStart,
-    /// Whether this very request has asked the source of the account. After a page it has not.
+    /// Whether the account was checked during this request. False after an intermediate page.
     pub(in crate::sign_in) is_account_checked: bool,
     pub(in crate::sign_in) remember_me: bool,
-    /// Those of the service for which the user logs in.
+    /// The lifetimes of the service for which the user logs in.
     pub(in crate::sign_in) lifetimes: ServiceLifetimes,
-    /// The authentication that the session goes on with.
+    /// The earlier authentication that the session continues.
     pub(in crate::sign_in) earlier: Option<PreviousSession>,
 }
 
@@ -39,15 +40,15 @@ pub(in crate::sign_in) struct CreatedSession {
     pub(in crate::sign_in) ticket: Option<Result<TicketId, TicketError>>,
 }
 
-/// Ends sessions, and goes on after the client of the request has disconnected.
+/// Ends sessions in a task that outlives the request.
 struct SessionEvictor {
     tickets: Tickets,
     slo: SingleLogout,
     audit: Audit,
 }
 
-/// Creates a session, and records the result. The caller ends the session that it `replaces`. If the user may use the
-/// service `at`, its first ticket is created in the same round.
+/// Creates a session and audits the result. The caller ends the session that it `replaces`. If the
+/// user may access `destination`, the first service ticket is created in the same round trip.
 pub(in crate::sign_in) async fn create_session(
     context: &RequestContext<'_>,
     new: NewSession,
@@ -55,7 +56,7 @@ pub(in crate::sign_in) async fn create_session(
     destination: Option<TicketDestination<'_>>,
 ) -> Result<CreatedSession, Denial> {
     let user_name = new.principal.name.clone();
-    // Only a session of the same user counts for the limit.
+    // Only replacing a session of the same user makes room under the limit.
     let replaces = replaces.filter(|old| old.tgt.principal.is_same_account(&new.principal));
     let start = new.start;
     if new.is_account_checked {
@@ -96,7 +97,7 @@ pub(in crate::sign_in) async fn create_session(
     Ok(created)
 }
 
-/// Checks that a login has not been revoked, and records a refusal.
+/// Checks that a login has not been revoked, and audits a denial.
 pub(in crate::sign_in) fn check_revocation(
     context: &RequestContext<'_>,
     user: &UserName,
@@ -107,8 +108,9 @@ pub(in crate::sign_in) fn check_revocation(
         .inspect_err(|denial| audit_denial(context, user, None, denial))
 }
 
-/// Checks a login after a page, and records a refusal: the account may be disabled, its password changed, or the login revoked.
-/// A step-up goes on during an outage, as its session does.
+/// Rechecks a login after an intermediate page, and audits a denial. The account may have been
+/// disabled, its password changed, or the login revoked. A step-up proceeds during an outage,
+/// because its session stays valid too.
 pub(in crate::sign_in) async fn recheck_account(
     context: &RequestContext<'_>,
     user: &User,
@@ -163,7 +165,7 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
         .user_sessions_bounded(&user.name)
         .filter(has_id)
         .peekable();
-    // If the newest one is the user's own, its login has done this.
+    // If the newest session is the user's own, that login has already cleaned up.
     if sessions.peek().is_some_and(is_foreign) {
         for session in sessions.filter(is_foreign).collect::<Vec<_>>() {
             end_other_session(
@@ -177,7 +179,7 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
     }
 }
 
-/// Ends a session that is not that of this request, and tells its services.
+/// Ends a session other than that of this request, and notifies its services.
 pub(in crate::sign_in) async fn end_other_session(
     context: &RequestContext<'_>,
     session: Session,
@@ -203,7 +205,8 @@ pub(in crate::sign_in) async fn end_other_session(
     }
 }
 
-/// How many milliseconds the bypass code of a login has left. Nothing that the login opens may last longer.
+/// Returns the remaining lifetime of the login's bypass code. No session from that login may last
+/// longer.
 fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option<WallMs> {
     Some(
         user.login
@@ -213,7 +216,7 @@ fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option
     )
 }
 
-/// Gives a client a session of its own, which outlasts a logout.
+/// Creates a separate session for an OAuth client, which outlasts a logout.
 pub(super) async fn create_offline_session(
     context: &RequestContext<'_>,
     code: &TicketId,
@@ -326,11 +329,12 @@ pub(super) async fn enforce_session_limit(
 }
 
 impl SessionEvictor {
-    /// Ends these sessions. A new session that exceeds the limit may already have a service ticket, so its application
-    /// gets a logout request as well. That is harmless, because the ticket never reached a browser.
+    /// Ends the sessions. A new session over the limit may already have a service ticket, so its
+    /// service also gets a logout request. That is harmless, because the ticket never reached a
+    /// browser.
     async fn evict(self, sessions: Vec<(Session, SessionEnd)>) {
         let mut tasks = JoinSet::new();
-        // These are only the few sessions that one look found, so all are ended at the same time.
+        // One check finds only a few sessions, so they are all ended concurrently.
         for (session, end) in sessions {
             let tickets = self.tickets.clone();
             tasks.spawn(async move {

@@ -1,4 +1,4 @@
-//! Why the gate refuses.
+//! The reasons for which the gate denies a request.
 
 use super::HookStop;
 use crate::sign_in::credentials::audit_reason;
@@ -9,10 +9,10 @@ use castor_ops::audit::{RefusalDetails, RefusalReason};
 use castor_services::factors::Factor;
 use castor_user::UnknownCause;
 
-/// Most characters of the hook's text that a refusal keeps.
+/// Limits how much of the hook's text is quoted in the audit log.
 const MAX_HOOK_TEXT_CHARS: usize = 200;
 
-/// A refusal of the gate. The text is for the audit log.
+/// A denial by the gate. The message is meant for the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     /// The service is disabled or expired, or does not allow this request.
@@ -24,15 +24,15 @@ pub enum Denial {
     /// The definition of the service does not allow this kind of credential.
     #[error("{0}")]
     NotPermitted(&'static str),
-    /// The access rules refuse the user, by this rule. Only operators may read it.
+    /// The given access rule denies the user. Only operators may see the rule.
     #[error("access refused")]
     AccessRefused(String),
     /// An access rule needs values that the session lacks.
     #[error("the attribute {attribute} is unknown: {cause}")]
     UnknownAttribute {
-        /// Its name.
+        /// The name of the attribute.
         attribute: String,
-        /// Why they are missing.
+        /// Why its values are missing.
         cause: UnknownCause,
     },
     /// The user needs one of these factors.
@@ -65,13 +65,13 @@ pub enum Denial {
     /// A refresh token was used again after its rotation.
     #[error("the refresh token was reused after rotation, so all tokens of its grant are revoked")]
     TokenReused,
-    /// The user has taken the consent back.
+    /// The user has revoked the consent.
     #[error("the user has revoked consent")]
     ConsentRevoked,
-    /// The login hook does not let the user go on.
+    /// The login hook has stopped the user.
     #[error(transparent)]
     Hook(#[from] HookStop),
-    /// The session has ended, or the cluster cannot do it now.
+    /// The session has ended, or the ticket operation failed.
     #[error(transparent)]
     Cluster(#[from] TicketError),
 }
@@ -82,7 +82,7 @@ impl Denial {
     /// This node cannot decide; another one may.
     pub const UNDECIDED: Self = Self::Cluster(TicketError::Unavailable);
 
-    /// Whether the same request may succeed later. The client must keep its credential then.
+    /// Returns whether a retry may succeed. If so, the client must keep its credential.
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
@@ -92,7 +92,7 @@ impl Denial {
         )
     }
 
-    /// The reason for the help desk.
+    /// Returns the reason that the help desk sees.
     pub fn reason(&self) -> RefusalReason {
         match self {
             Self::ServiceClosed => RefusalReason::Closed,
@@ -125,7 +125,7 @@ impl Denial {
         }
     }
 
-    /// The access rule that has refused the user.
+    /// Returns the access rule that denied the user.
     pub(super) fn rule(&self) -> Option<String> {
         match self {
             Self::AccessRefused(rule) if !rule.is_empty() => Some(rule.clone()),
@@ -133,7 +133,8 @@ impl Denial {
         }
     }
 
-    /// Like [`Self::audit_details`], for a client that may be a browser, whose user can continue after an interrupt.
+    /// Like [`Self::audit_details`], but marks an interrupt as pending if the client is a browser,
+    /// which can continue after it.
     pub(super) fn audit_details_for(
         &self,
         client: &ClientInfo,
@@ -146,7 +147,7 @@ impl Denial {
         }
     }
 
-    /// The reason, and the details that it does not give.
+    /// Returns the reason and any further details for the audit event.
     pub(super) fn audit_details(&self, service: Option<&str>) -> RefusalDetails {
         let details = RefusalDetails {
             rule: self.rule(),

@@ -1,6 +1,7 @@
-//! The login hook: when it is called, and what its verdict does.
+//! Calls the login hook and applies its verdict.
 //!
-//! A verdict is kept among the login facts, so that validation never calls the hook. A session without it opens nothing.
+//! The verdict is stored with the login facts, so that validation never calls the hook. A session
+//! without a verdict grants no access.
 
 use castor_proto::ticket::TicketKind;
 use http::header::ACCEPT_LANGUAGE;
@@ -18,25 +19,25 @@ use castor_upstream::hook::{
 use castor_user::{HookScope, User, UserName};
 use castor_util::boxed;
 
-/// What nodes announce that know the hook.
+/// The feature that a node advertises if it supports the login hook.
 pub const HOOK_FEATURE: &str = "hook";
 /// A ticket may be stamped this long after its request arrived, which is when its factor is checked. Twice the longest
 /// `http.request_timeout`.
 const MAX_ISSUE_DELAY_MS: u64 = 10 * 60_000;
 
-/// Why the hook does not let a user go on.
+/// The reason why the hook stopped a user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HookStop {
-    /// It denies, with this text for the user.
+    /// The hook denied access, with this text for the user.
     #[error("the login hook denies access")]
     Denied(String),
-    /// It wants to show a page. Without a browser that is a denial.
+    /// The hook wants to display a page. Without a browser, this is a denial.
     #[error("the login hook interrupts the login")]
     Interrupt(Box<Interrupt>),
-    /// It requires a second factor that the session lacks.
+    /// The hook requires a second factor that the session lacks.
     #[error("the login hook requires a second factor")]
     FactorRequired,
-    /// It has given no verdict.
+    /// The hook returned no verdict.
     #[error("the login hook has failed: {0}")]
     Failed(String),
 }
@@ -80,7 +81,7 @@ impl HookMetrics {
     }
 }
 
-/// What the hook is told besides the user.
+/// The parameters of a hook call, apart from the user.
 #[derive(Clone, Copy)]
 pub(in crate::sign_in) struct HookCall<'a> {
     pub(in crate::sign_in) event: HookEvent,
@@ -92,7 +93,7 @@ pub(in crate::sign_in) struct HookCall<'a> {
 }
 
 impl<'a> HookCall<'a> {
-    /// A call for a client that cannot show a page.
+    /// Creates a call for a client that cannot display a page.
     pub(in crate::sign_in) fn new(
         event: HookEvent,
         handler: &'a str,
@@ -109,7 +110,7 @@ impl<'a> HookCall<'a> {
     }
 }
 
-/// The call that is still missing before a user may have a session, and then a ticket for `service`.
+/// Returns the next hook event that the user must pass: first for the login, then for `service`.
 pub(in crate::sign_in) fn next_hook_event(
     context: &RequestContext<'_>,
     user: &User,
@@ -125,12 +126,14 @@ pub(in crate::sign_in) fn next_hook_event(
         .then_some(HookEvent::Service)
 }
 
-/// Whether there is a hook that has not seen this login, because the login is older or was at a node without the hook.
+/// Returns whether a configured hook has not seen this login, which predates it or took place on a
+/// node without it.
 pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &User) -> bool {
     next_hook_event(context, user, None).is_some()
 }
 
-/// Calls the hook for a user who has no session yet, and records a refusal. The user may need a second factor afterwards.
+/// Calls the hook for a user who has no session yet, and audits a denial. The verdict may require a
+/// second factor.
 pub(in crate::sign_in) async fn run_hook(
     context: &RequestContext<'_>,
     user: &mut User,
@@ -155,7 +158,8 @@ pub(in crate::sign_in) async fn run_hook(
     })
 }
 
-/// Changes with the user's factors, also if a reset is followed by a new one of the same kind. `None` if they cannot be read.
+/// Returns a digest that changes with the user's factors, even if one is replaced by another of the
+/// same kind. `None` if they are unreadable.
 pub(in crate::sign_in) fn factors_digest(
     context: &RequestContext<'_>,
     user: &UserName,
@@ -169,7 +173,7 @@ pub(in crate::sign_in) fn factors_digest(
     }
 }
 
-/// Whether the hook must be called before a session gets a ticket for a service.
+/// Returns whether the hook must be called before a session gets a ticket for a service.
 pub(super) fn is_first_ticket(
     context: &RequestContext<'_>,
     session: &Session,
@@ -179,7 +183,8 @@ pub(super) fn is_first_ticket(
         && !has_visited(context, session, service)
 }
 
-/// Whether a visit shows that the hook has allowed the service for this login, with the factor that counts now.
+/// Returns whether an earlier visit proves that the hook allowed the service, for this login and
+/// its currently valid factor.
 fn has_visited(
     context: &RequestContext<'_>,
     session: &Session,
@@ -209,7 +214,7 @@ fn has_visited(
     })
 }
 
-/// Calls the hook before such a ticket. The caller records a refusal.
+/// Calls the hook before a session's first ticket for a service. The caller audits a denial.
 pub(super) async fn check_first_ticket(
     context: &RequestContext<'_>,
     user: &User,
@@ -262,7 +267,8 @@ async fn apply_verdict<'a>(
         _ => HookScope::Login,
     };
     if scope == HookScope::Login {
-        // *Security*: an older node would take them for attributes of the account, and grant roles for them.
+        // *Security*: an older node would mistake the hook's attributes for the account's, and
+        // grant roles based on them.
         let attributes = attributes.filter(|_| sso.tickets.all_support_format(HOOK_FEATURE));
         hook::add_attributes(&config.hook, user, attributes.as_ref());
         fit_into_session(sso, user);
@@ -271,7 +277,6 @@ async fn apply_verdict<'a>(
     Ok(())
 }
 
-/// Why there is no verdict.
 #[derive(Debug, thiserror::Error)]
 enum HookCallError {
     #[error("it has already failed for this request")]

@@ -1,6 +1,7 @@
 //! Keeps a user from getting the identifier by which a service knows another account.
 //!
-//! Imported NameIDs ignore case, as directories do. But another source may have a different user with the same letters.
+//! Imported NameIDs are looked up without regard to case, as in a directory. But another source may
+//! have a different user whose name differs only in case.
 
 use castor_authn::conflicts::CaseVariantOwner;
 use castor_ops::audit::AuditAction;
@@ -10,10 +11,11 @@ use super::Denial;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginTarget;
 
-/// Checks that the user's stored identifier at a service belongs to no other account, and audits a refusal.
+/// Checks that the user's stored identifier at a service belongs to no other account, and audits a
+/// denial.
 ///
 /// # Errors
-/// [`Denial`]: it does, or a source does not answer.
+/// Fails if it belongs to another account, or if a source is unavailable.
 pub async fn check_identifier(
     context: &RequestContext<'_>,
     target: &LoginTarget,

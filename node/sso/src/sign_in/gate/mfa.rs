@@ -1,6 +1,7 @@
-//! Who needs a second factor, and when a factor expires.
+//! Decides who needs a second factor, and when a factor expires.
 //!
-//! An exemption for a network or a protocol holds only there: [`RequestContext::principal_for_request`] drops it elsewhere.
+//! An exemption applies only to its network or protocol. [`RequestContext::principal_for_request`]
+//! removes it from other requests.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,8 @@ use castor_user::{LoginMethod, User, UserName};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// When the second factor of a session was verified. Verifying one always begins a session.
+/// Returns when the second factor of a session was verified. Verifying a factor always creates a
+/// new session.
 pub(in crate::sign_in) fn factor_time(session: &Session) -> WallMs {
     let fallback = if session.offline.is_some() {
         session.tgt.authenticated_at
@@ -77,7 +79,8 @@ pub(super) fn expire_factors(
 }
 
 impl RequestContext<'_> {
-    /// The factors of which a person lacks one for an application, or for a session without one.
+    /// Returns the factors of which the user still has to verify one, for a service or for a login
+    /// without a service.
     pub(in crate::sign_in) fn missing_factors(
         &self,
         service: Option<&RegisteredService>,
@@ -116,8 +119,9 @@ impl RequestContext<'_> {
         {
             required = Factor::ALL.to_vec();
         }
-        // *Security*: a thief of the password may enrol at Duo in the name of somebody who has never been there. Only a
-        // definition can mean that, since anybody can write `authn_method`.
+        // *Security*: an attacker with the password could enroll at Duo in place of a user who
+        // never has. Only a service definition may accept that risk, because any client can set
+        // `authn_method`.
         let duo = &config.factors.duo;
         let distrusts_duo =
             service.is_some_and(is_site) || (duo.is_enabled() && duo.self_enrolment);
@@ -137,8 +141,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The factors that an application means with `authn_method`. With an unknown one, any factor is better than none. The
-    /// application learns which it was.
+    /// Returns the factors that an `authn_method` value requests. An unknown value accepts any
+    /// factor, which is safer than none. The service is informed which one was used.
     pub(in crate::sign_in) fn requested_factors(&self, id: &str) -> Vec<Factor> {
         let duo = &self.sso.config.load().factors.duo;
         match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
@@ -147,13 +151,13 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether Duo is set up.
+    /// Returns whether Duo is configured.
     pub fn has_duo(&self) -> bool {
         self.sso.config.load().factors.duo.is_enabled()
     }
 
-    /// Whether the failure mode lets people in while Duo is down: never at Castor's own sites, and never where an application
-    /// insists on being told of a factor.
+    /// Returns whether the failure mode allows a login while Duo is down. It never does for
+    /// Castor's own sites, or if the service insists on a verified factor.
     pub(in crate::sign_in) fn duo_fails_open(&self, service: Option<&RegisteredService>) -> bool {
         let default_policy = FactorPolicy::default();
         let policy = service.map_or(&default_policy, |service| &service.factors);
@@ -165,13 +169,13 @@ impl RequestContext<'_> {
             && !policy.asserts_mfa
     }
 
-    /// Whether a person has a factor, or a pass for one.
+    /// Returns whether the user has a factor or an enrollment code.
     pub(in crate::sign_in) fn is_mfa_protected(&self, user: &UserName) -> bool {
         let factors = self.sso.factors.as_ref();
         factors.is_some_and(|factors| factors.is_protected(user))
     }
 
-    /// Records whether a user logs in from where `factors.demanded_of` does not apply.
+    /// Records whether the login is exempt from `factors.demanded_of`.
     pub(in crate::sign_in) fn mark_exemption(&self, user: &mut User) {
         let is_exempt = self.is_exempt()
             && is_listed_or_wildcard(&self.sso.config.load().factors.demanded_of, user)
@@ -179,13 +183,14 @@ impl RequestContext<'_> {
         user.login.is_mfa_exempt = is_exempt;
     }
 
-    /// The user of a session, without the exemptions that do not hold for this request of their browser or program.
+    /// Returns the principal without the exemptions and Duo waivers that do not apply to this
+    /// request.
     pub(in crate::sign_in) fn principal_for_request<'p>(
         &self,
         principal: &'p User,
     ) -> Cow<'p, User> {
         let (login, mut user) = (&principal.login, Cow::Borrowed(principal));
-        // Duo may be back.
+        // Waivers expire, because Duo may have recovered.
         let cutoff = || self.sso.tickets.now().saturating_sub(MAX_LOGIN_AGE_MS);
         if login.duo_waivers().any(|(_, time)| time < cutoff()) {
             user.to_mut().login.expire_duo_waivers(cutoff());
@@ -196,20 +201,21 @@ impl RequestContext<'_> {
         user
     }
 
-    /// Whether somebody can set up a factor with the password alone from here.
+    /// Returns whether this client's network allows enrollment with only a password.
     pub fn may_enroll(&self) -> bool {
         let config = self.sso.config.load();
         let networks = &config.factors.setup_networks;
         networks.is_empty() || self.is_from_network(networks)
     }
 
-    /// In how many whole days a person who has no factor will need one; `None` if there is nothing to say.
+    /// Returns the number of whole days until a user without a factor needs one, or `None` if no
+    /// reminder is due.
     pub(in crate::sign_in) fn days_until_mfa_required(&self, principal: &User) -> Option<u64> {
         let config = self.sso.config.load();
         let remaining_ms = config
             .factors
             .ms_until_enforced(self.sso.tickets.date_now());
-        // Duo enrols people itself.
+        // Duo enrolls users itself.
         let is_affected = remaining_ms > 0
             && !self.has_duo()
             && is_listed_or_wildcard(&config.factors.demanded_of, principal).is_certain();
@@ -217,8 +223,9 @@ impl RequestContext<'_> {
         (!factors.is_protected(&principal.name)).then_some(remaining_ms / DAY_MS)
     }
 
-    /// Whether this request comes from an exempt network, or from a program with an exempt protocol. Browsers can use several
-    /// protocols in one session, so theirs is judged for each application.
+    /// Returns whether this request comes from an exempt network, or from an API client with an
+    /// exempt protocol. A browser can use several protocols in one session, so its protocol is
+    /// evaluated per service.
     pub(super) fn is_exempt(&self) -> bool {
         let rules = &self.sso.config.load().factors;
         let protocol = self.client.api_protocol.as_ref();
@@ -232,12 +239,13 @@ impl RequestContext<'_> {
     }
 }
 
-/// Castor's own sites. Definitions have ids from 0 upwards.
+/// Returns whether this is one of Castor's own sites. Service definitions have non-negative ids.
 pub(in crate::sign_in) fn is_site(service: &RegisteredService) -> bool {
     service.id < 0
 }
 
-/// A demand without Duo. A request for Duo alone becomes one for any factor.
+/// Removes Duo from a requirement. If only Duo was required, any built-in factor is accepted
+/// instead.
 fn without_duo(required: &[Factor]) -> Vec<Factor> {
     let built_in = required
         .iter()

@@ -1,18 +1,19 @@
-//! The gate between a session and everything that it opens.
+//! Authorizes every use of a session.
 //!
-//! Only this crate can read sessions. A protocol writes a ticket, an assertion, a token or a page from an [`Authorized`],
-//! which only `authorize` makes, so a forgotten check does not compile. `docs/security/rules.md` has the rules.
+//! Only this crate can read sessions. A protocol builds a ticket, an assertion, a token or a page
+//! from an [`Authorized`], which only `authorize` creates, so a forgotten check does not compile.
+//! The rules are in `docs/security/rules.md`.
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | `authorize` | the one decision, and which check applies to which purpose |
+//! | `authorize` | the access decision, and which checks apply to each purpose |
 //! | `mfa` | who needs a second factor, and when one expires |
-//! | `hook` | when the login hook is called, and what its verdict does |
-//! | `account` | what a session keeps of an account, and later checks of it |
-//! | `revocation` | ends pending logins |
-//! | `create`, `session` | creates sessions; finds them |
-//! | `service_ticket`, `proxy`, `token`, `site` | one file for each kind of credential |
-//! | `program` | logins without a browser |
+//! | `hook` | when the login hook is called, and how its verdict is applied |
+//! | `account` | building a principal, and rechecking its account |
+//! | `revocation` | revoking pending logins |
+//! | `create`, `session` | session creation and lookup |
+//! | `service_ticket`, `proxy`, `token`, `site` | one module for each kind of credential |
+//! | `api_client` | logins without a browser |
 
 mod account;
 mod api_client;
@@ -62,5 +63,6 @@ pub(super) use revocation::{LoginStart, find_revocation};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;
 
-/// What nodes announce that have the gate. While an older node runs, users would go back and forth between two sets of rules.
+/// The feature that a node advertises if it has the gate. Some rules wait until all nodes do,
+/// because users would otherwise alternate between two sets of rules.
 pub const GATE_FEATURE: &str = "gate";

@@ -1,4 +1,4 @@
-//! Proxy-granting tickets, and the proxy tickets that they give.
+//! Issues proxy-granting tickets and proxy tickets.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub async fn create_proxy_grant(
         .await
 }
 
-/// Destroys one that was not delivered.
+/// Destroys a proxy-granting ticket that could not be delivered.
 pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
     if let Err(error) = context.sso.tickets.revoke_pgt(id).await {
         // Log reference: tickets/pgt-undelivered | The node could not revoke the ticket | None. It expires with its session
@@ -44,16 +44,16 @@ pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
     }
 }
 
-/// A proxy-granting ticket whose session lives.
+/// A proxy-granting ticket whose session is still valid.
 pub struct ProxyGrant {
     ticket: ProxySession,
     origin: GrantSessions,
 }
 
-/// Looks one up.
+/// Looks up a proxy-granting ticket.
 ///
 /// # Errors
-/// It has ended, or this node cannot tell.
+/// Fails if the ticket or its session has ended, or if this node cannot determine that.
 pub async fn find_proxy_grant(
     context: &RequestContext<'_>,
     id: &TicketId,
@@ -72,7 +72,7 @@ pub async fn find_proxy_grant(
 }
 
 impl ProxyGrant {
-    /// The user name at Castor, for the audit log.
+    /// Returns the user name at Castor, for the audit log.
     pub fn user_name(&self) -> &str {
         self.origin.login.tgt.principal.name.as_str()
     }
@@ -80,7 +80,7 @@ impl ProxyGrant {
     /// Issues a proxy ticket.
     ///
     /// # Errors
-    /// Why there is none. The caller records it.
+    /// Returns the denial, which the caller has to audit.
     pub async fn issue(
         &self,
         context: &RequestContext<'_>,
@@ -118,7 +118,7 @@ impl ProxyGrant {
     /// Checks that the service which holds the ticket may still proxy.
     ///
     /// # Errors
-    /// It may not.
+    /// Fails if the service was disabled, or no longer allows the callback.
     pub fn check_holder(&self, context: &RequestContext<'_>) -> Result<(), Denial> {
         let (services, request) = (&context.sso.services, context.access_request());
         let may_proxy = |service: &RegisteredService| {

@@ -16,39 +16,41 @@ use castor_user::{UserKey, UserName};
 
 /// An upper bound for the difference between the ticket times of two healthy nodes.
 const CLOCK_SKEW_MS: u64 = 1_000;
-/// No sequence of pages may outlast the revocation that ends it.
+/// A pending login must not outlive the marker that revokes it.
 const MAX_LOGIN_DURATION_MS: u64 = MARKER_LIFETIME_MS - CLOCK_SKEW_MS;
 
-/// Whose pending logins end.
+/// The set of users whose pending logins are revoked.
 #[derive(Debug, Clone, Copy)]
 pub struct LoginRevocation(Marker);
 
 impl LoginRevocation {
-    /// Those of all users.
+    /// Covers all users.
     pub fn for_all() -> Self {
         Self(Marker::new("logins", &[]))
     }
 
-    /// Those of the user with this name, as sessions have it.
+    /// Covers the user whose sessions have exactly this name.
     pub fn for_user(name: &str) -> Self {
         Self(Marker::new("logins of user", to_nfc(name).as_bytes()))
     }
 
-    /// Those of every user whom a typed name may mean. Some sources cannot be asked for the exact name.
+    /// Covers every user to whom an entered name may refer. Some sources cannot look up the exact
+    /// name.
     pub fn for_typed_name(name: &str) -> Self {
         Self(Marker::new("logins of name", UserKey::new(name).as_bytes()))
     }
 
-    /// Ends the logins on all nodes. Call it before searching for sessions to end, so that no login slips between the two.
+    /// Revokes the logins on all nodes. Call it before searching for sessions to end, so that no
+    /// login completes in between.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: nothing has ended.
+    /// Fails with [`TicketError::Unavailable`] if nothing was revoked.
     pub async fn publish(self, replica: &Replica) -> Result<(), TicketError> {
         replica.advance_marker(self.0).await
     }
 }
 
-/// What was true at the first factor, and must still be true when the login has an effect.
+/// The state at the time of the first factor, which must be unchanged when the login takes effect.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LoginStart {
     /// In ticket time.
@@ -60,7 +62,8 @@ pub(crate) struct LoginStart {
 }
 
 impl LoginStart {
-    /// A login whose first factor was just accepted, by a check that began at `time`.
+    /// Creates the state for a login whose first factor was just accepted. `time` is when the
+    /// verification began.
     pub(in crate::sign_in) fn new(
         replica: &Replica,
         user: &UserName,
@@ -76,13 +79,14 @@ impl LoginStart {
         }
     }
 
-    /// Lets every revocation after `time` end the login, also one that arrived while the password was checked.
+    /// Makes every revocation after `time` apply, including one that arrived while the password was
+    /// verified.
     pub(in crate::sign_in) fn revocable_after(mut self, time: WallMs) -> Self {
         self.revocation = self.revocation.min(time);
         self
     }
 
-    /// A login that a node of an earlier release began at `time`.
+    /// Creates the state for a login that a node of an earlier release began at `time`.
     pub(in crate::sign_in) fn from_time(time: WallMs) -> Self {
         Self {
             time,
@@ -91,7 +95,7 @@ impl LoginStart {
         }
     }
 
-    /// Whether the password has changed since the first factor.
+    /// Returns whether the password has changed since the first factor.
     pub(super) fn has_password_changed(self, replica: &Replica, current: &AccountDetails) -> bool {
         let age = Duration::from_millis(replica.now().saturating_sub(self.time) + CLOCK_SKEW_MS);
         // A hash that this node had before the login may differ from that of the first node in its salt alone.
@@ -105,7 +109,7 @@ impl LoginStart {
                 .is_some_and(|(old, new)| old != new)
     }
 
-    /// Checks that the login may continue. It asks no other node and no source.
+    /// Checks that the login may continue, using only local state.
     pub(super) fn check(self, replica: &Replica, user: &UserName) -> Result<(), Denial> {
         let age = replica.now().saturating_sub(self.time);
         if age >= MAX_LOGIN_DURATION_MS || find_revocation(replica, user.as_str()) > self.revocation
@@ -116,7 +120,7 @@ impl LoginStart {
     }
 }
 
-/// The ticket time of the latest revocation that covers a user; 0 if there is none.
+/// Returns the ticket time of the latest revocation that covers a user, or 0 if there is none.
 pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> WallMs {
     [
         LoginRevocation::for_all(),

@@ -22,9 +22,9 @@ use castor_upstream::hook::{HookEvent, ResumedInterrupt};
 /// The service that gets a ticket.
 #[derive(Clone, Copy, Debug)]
 pub struct TicketDestination<'a> {
-    /// What the service calls itself, such as its URL.
+    /// The identifier that the service sent, such as its URL.
     pub address: &'a str,
-    /// Its definition.
+    /// The service definition.
     pub service: &'a Arc<RegisteredService>,
 }
 
@@ -37,7 +37,6 @@ impl TicketDestination<'_> {
         }
     }
 
-    /// Records a ticket.
     pub(super) fn audit_issue(self, context: &RequestContext<'_>, user: &str, ticket: &TicketId) {
         let masked = ticket.masked();
         log_ticket(&masked);
@@ -48,7 +47,7 @@ impl TicketDestination<'_> {
         );
     }
 
-    /// Records why there is none.
+    /// Audits a denial and returns it.
     pub(super) fn audit_denial(
         self,
         context: &RequestContext<'_>,
@@ -71,13 +70,13 @@ impl TicketDestination<'_> {
 pub(in crate::sign_in) struct ServiceTicketRequest<'a> {
     pub(in crate::sign_in) to: TicketDestination<'a>,
     pub(in crate::sign_in) session: &'a Session,
-    /// Whether the user presented credentials for this very ticket.
+    /// Whether the user presented credentials for this ticket.
     pub(in crate::sign_in) from_new_login: bool,
     /// The interrupt of the login hook from which the user has returned.
     pub(in crate::sign_in) resumed: Option<&'a ResumedInterrupt>,
 }
 
-/// A service ticket, and the decision behind it.
+/// A service ticket and its authorization.
 pub struct IssuedTicket<'a> {
     /// The ticket.
     pub id: TicketId,
@@ -85,7 +84,7 @@ pub struct IssuedTicket<'a> {
     pub authorized: Authorized<'a>,
 }
 
-/// Issues a service ticket, and records the result. It asks no directory.
+/// Issues a service ticket and audits the result. Does not query the directory.
 pub(in crate::sign_in) async fn issue_service_ticket<'a>(
     context: &RequestContext<'_>,
     request: ServiceTicketRequest<'a>,
@@ -104,7 +103,7 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
             resumed,
             ..HookCall::new(HookEvent::Service, &session.tgt.handler, Some(to))
         };
-        // Boxed, so that tickets without a hook do not carry it.
+        // Boxed to keep the future small when there is no hook.
         let result = Box::pin(check_first_ticket(
             context,
             &authorized.session().tgt.principal,
@@ -135,7 +134,7 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
     Ok(IssuedTicket { id, authorized })
 }
 
-/// The same for the ticket that was created together with its session.
+/// Authorizes and audits the ticket that was created together with its session.
 pub(in crate::sign_in) fn take_first_ticket<'a>(
     context: &RequestContext<'_>,
     session: &'a Session,
@@ -164,10 +163,10 @@ fn authorize_user<'a>(
         .map_err(|denial| to.audit_denial(context, session.tgt.principal.name.as_str(), denial))
 }
 
-/// Issues a service ticket to a program. `fresh` is the login that came with the request, if any.
+/// Issues a service ticket to an API client. `fresh_login` is set if the request had credentials.
 ///
 /// # Errors
-/// Why there is none. It is recorded.
+/// Returns the denial, which has already been audited.
 pub async fn issue_to_api_client(
     context: &RequestContext<'_>,
     session: &SsoSession,
@@ -193,13 +192,13 @@ pub async fn issue_to_api_client(
     Ok(issue_service_ticket(context, request).await?.id)
 }
 
-/// A service or proxy ticket that this request has used up.
+/// A service or proxy ticket that this request has consumed.
 pub struct ConsumedTicket(pub(super) Box<ClaimedTicket>);
 
 /// Why a ticket was not consumed.
 #[derive(Debug)]
 pub enum ConsumeTicketError {
-    /// It is not valid. This node may still remember it.
+    /// The ticket is invalid. Includes what this node still knows about it.
     Refused(TicketRejection, Option<TicketDetails>),
     /// Another node may be able to decide.
     Undecided,
@@ -225,20 +224,20 @@ pub async fn consume(
 }
 
 impl ConsumedTicket {
-    /// The content of the ticket itself.
+    /// Returns the payload of the ticket.
     pub fn payload(&self) -> &Payload {
         &self.0.payload
     }
 
-    /// What the audit log says about it.
+    /// Returns the details for the audit log.
     pub fn describe(&self) -> TicketDetails {
         TicketDetails::from(&*self.0)
     }
 
-    /// Decides with the definition that is in force now.
+    /// Authorizes the session against the current service definition.
     ///
     /// # Errors
-    /// Why the service learns nothing. The caller records it with the validation.
+    /// Returns the denial, which the caller audits with the validation.
     pub fn authorize(
         &self,
         context: &RequestContext<'_>,

@@ -12,27 +12,27 @@ use castor_replication::driver::Readiness;
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
 
-/// A session, as far as a protocol may know it without [`Authorized`](super::Authorized).
+/// The parts of a session that a protocol may read without [`Authorized`](super::Authorized).
 #[derive(Debug)]
 pub struct SsoSession(pub(super) Box<Session>);
 
 impl SsoSession {
-    /// Its ticket id, which is a credential.
+    /// Returns the ticket id, which is a credential.
     pub fn id(&self) -> &TicketId {
         &self.0.id
     }
 
-    /// The user name at Castor, for the audit log.
+    /// Returns the user name at Castor, for the audit log.
     pub fn user_name(&self) -> &str {
         self.0.tgt.principal.name.as_str()
     }
 
-    /// The name of the user at a service, to find out whether a logout request means this session.
+    /// Returns the user's name at a service, for matching a logout request to this session.
     pub fn name_at<'a>(&'a self, service: &'a RegisteredService) -> UserView<'a> {
         UserView::name_only(service, &self.0.tgt.principal)
     }
 
-    /// The services that a logout has to reach.
+    /// Returns the services that a logout has to notify.
     pub fn visits(&self, context: &RequestContext<'_>) -> VisitedServices {
         context.sso.tickets.unnotified_services(&self.0.key())
     }
@@ -46,7 +46,7 @@ pub async fn find_session(
     context.sso.tickets.find_session(id).await.map(SsoSession)
 }
 
-/// The same for the login pages. The session has only the factors that have not expired.
+/// Looks up a session for the login pages, and removes its expired factors.
 pub(in crate::sign_in) async fn look_up(
     context: &RequestContext<'_>,
     id: &TicketId,
@@ -68,15 +68,16 @@ pub(in crate::sign_in) async fn look_up(
 
 /// The sessions behind a token or a proxy-granting ticket.
 pub(super) struct GrantSessions {
-    /// The session in which it was issued. Its login decides what the credential is worth.
+    /// The session in which the credential was issued. Authorization is based on this login.
     pub(super) login: Session,
-    /// The session that keeps it alive: the same one, or its successor after the user logged in again.
+    /// The session that keeps the credential alive: the same one, or its successor after the user
+    /// logged in again.
     pub(super) current: TicketKey,
     /// Whether only token refreshes keep that session from its idle timeout.
     pub(super) is_browser_idle: bool,
 }
 
-/// Finds them, from the session that the credential names.
+/// Finds both sessions, starting from the key in the credential.
 pub(super) async fn find_grant_sessions(
     context: &RequestContext<'_>,
     key: TicketKey,
@@ -91,7 +92,7 @@ pub(super) async fn find_grant_sessions(
             None if tickets.is_fully_connected() && tickets.readiness() == Readiness::Ready => {
                 SessionLookup::Ended
             }
-            // Only another node may have the successor.
+            // The successor may exist only on another node.
             None => SessionLookup::NotFound,
         };
         replaced = Some(login);

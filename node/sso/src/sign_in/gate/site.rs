@@ -1,4 +1,4 @@
-//! The pages of the console and of the account. Every request passes here.
+//! Authorizes every request to the console and the account page.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -15,7 +15,7 @@ use castor_ops::audit::AuditAction;
 use castor_services::definition::DefinitionReport;
 use castor_web::cookies::SessionCookie;
 
-/// A session that may open a page of a site now.
+/// A session that is authorized for one of Castor's own sites.
 pub struct SiteSession(Authorized<'static>);
 
 impl Deref for SiteSession {
@@ -26,10 +26,10 @@ impl Deref for SiteSession {
     }
 }
 
-/// Checks a session for a site.
+/// Authorizes a session for a site.
 ///
 /// # Errors
-/// Unless the denial is temporary, the user has to pass the login page, which records what is missing.
+/// Unless the denial is temporary, the user must be sent to the login page, which audits the cause.
 pub async fn authorize_site(
     context: &RequestContext<'_>,
     site: &BuiltInSite,
@@ -48,7 +48,7 @@ pub async fn authorize_site(
         }
         SessionLookup::Undecided => return Err(Denial::UNDECIDED),
     };
-    // A namesake may have enrolled since this session entered the site.
+    // A user whose name differs only in case may have enrolled since this session entered the site.
     if site.id == ACCOUNT.id
         && context.may_share_record(&session.tgt.principal)
         && !context.owns_mfa_record(&session).await
@@ -58,7 +58,7 @@ pub async fn authorize_site(
     let mut service = site
         .definition(site.service, &mut DefinitionReport::default())
         .ok_or(Denial::ServiceClosed)?;
-    // The session that has registered the user's first factor may go on without it.
+    // The session that enrolled the user's first factor may continue without verifying it.
     if site.id == ACCOUNT.id
         && let Some(factors) = &context.sso.factors
     {
@@ -75,11 +75,12 @@ pub async fn authorize_site(
     .map(SiteSession)
 }
 
-/// Consumes the ticket with which a browser comes to a site, and records the result. It must be of the browser's own
-/// session, so that a link with another user's ticket logs nobody in.
+/// Consumes the ticket with which a browser arrives at a site, and audits the result. The ticket
+/// must belong to the browser's own session, so that a link with another user's ticket has no
+/// effect.
 ///
 /// # Errors
-/// It is not, or this node cannot tell.
+/// Fails if the ticket is invalid or belongs to another session, or if this node cannot decide.
 pub async fn consume_site_ticket(
     context: &RequestContext<'_>,
     site: &BuiltInSite,

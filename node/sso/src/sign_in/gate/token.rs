@@ -1,6 +1,6 @@
-//! OAuth grants: codes, refresh tokens, access tokens, and the tokens that clients get for themselves.
+//! OAuth grants: authorization codes, refresh tokens, access tokens and client credentials.
 //!
-//! The OIDC provider seals and opens tokens. What one is worth is decided here, at each use.
+//! The OIDC provider seals and opens tokens. This module authorizes each use of one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use castor_services::oidc::{
 use castor_user::UserName;
 use castor_util::boxed;
 
-/// An OAuth client whose definition is in force, enabled and not expired.
+/// An OAuth client whose current definition is enabled and has not expired.
 #[derive(Clone, Debug)]
 pub struct ActiveClient {
     service: Arc<RegisteredService>,
@@ -34,10 +34,10 @@ pub struct ActiveClient {
 }
 
 impl ActiveClient {
-    /// Checks a definition.
+    /// Checks that a service is an active OAuth client.
     ///
     /// # Errors
-    /// [`Denial::ServiceClosed`]: the client can do nothing at any endpoint.
+    /// Returns [`Denial::ServiceClosed`], in which case every endpoint must refuse the client.
     pub fn new(
         context: &RequestContext<'_>,
         service: Arc<RegisteredService>,
@@ -52,25 +52,25 @@ impl ActiveClient {
         })
     }
 
-    /// Its definition.
+    /// Returns the service definition.
     pub fn service(&self) -> &Arc<RegisteredService> {
         &self.service
     }
 
-    /// The OAuth part of it.
+    /// Returns the OAuth settings of the definition.
     pub fn settings(&self) -> &OidcClientSettings {
         &self.settings
     }
 
-    /// Its `client_id`.
+    /// Returns the `client_id`.
     pub fn id(&self) -> &str {
         &self.settings.client_id
     }
 
-    /// Checks that it may use a grant type with this request.
+    /// Checks that the client may use a grant type with this request.
     ///
     /// # Errors
-    /// It may not.
+    /// Fails if the definition does not allow the grant type or the request.
     pub fn check_grant_type(
         &self,
         context: &RequestContext<'_>,
@@ -97,7 +97,6 @@ impl ActiveClient {
         }
     }
 
-    /// In milliseconds.
     fn refresh_token_lifetime_ms(&self, context: &RequestContext<'_>) -> u64 {
         let default = context
             .sso
@@ -135,34 +134,35 @@ impl ActiveClient {
 pub struct TokenOrigin {
     service: i64,
     issued_at: WallMs,
-    /// A refresh has found other attributes than the session has, so userinfo and introspection must ask the source too.
+    /// Set when a refresh finds that the session's attributes are outdated. Userinfo and
+    /// introspection must then query the source too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_session_outdated: bool,
 }
 
-/// What a genuine token says about itself.
+/// The content of a token whose authenticity has been verified.
 #[derive(Clone, Copy, Debug)]
 pub struct PresentedToken<'a> {
-    /// Its grant.
+    /// The grant to which the token belongs.
     pub grant: GrantId,
     /// `None` in a token of release 0.1.
     pub origin: Option<TokenOrigin>,
     /// The scopes that were permitted and consented to.
     pub scopes: &'a [String],
-    /// Its own end, if it has one.
+    /// The expiry of the token itself, if it has one.
     pub expires_at: Option<WallMs>,
 }
 
-/// A client may have tokens for a user now.
+/// Proof that a client may receive tokens for a user now.
 #[non_exhaustive]
 pub struct AuthorizedGrant {
     /// The user and the client.
     pub authorized: Authorized<'static>,
     /// The grant.
     pub grant: GrantId,
-    /// What its tokens must carry.
+    /// Must be included in the tokens.
     pub origin: TokenOrigin,
-    /// The scopes of the token that the client still has.
+    /// The scopes of the token that the client is still permitted.
     pub scopes: Vec<String>,
     /// When the grant ends. A revocation is not remembered for longer.
     pub expires_at: WallMs,
@@ -174,7 +174,7 @@ impl AuthorizedGrant {
     /// Ends the offline session of a grant whose first tokens could not be written.
     pub async fn discard(self, context: &RequestContext<'_>) {
         if self.authorized.session().offline.is_some() {
-            // If this fails it expires; no token names it.
+            // On failure the session just expires, because no token refers to it.
             let _ = context
                 .sso
                 .tickets
@@ -184,7 +184,7 @@ impl AuthorizedGrant {
     }
 }
 
-/// One use of a code or token. It learns the user on the way, for the audit event of a denial.
+/// One use of a code or token. Keeps the user name once it is known, for auditing a denial.
 struct TokenUse<'a> {
     context: &'a RequestContext<'a>,
     client: &'a ActiveClient,
@@ -229,7 +229,7 @@ impl<'a> TokenUse<'a> {
         );
     }
 
-    /// Finds the sessions of a token, unless something has ended it.
+    /// Finds the sessions of a token, unless it has expired or was revoked.
     async fn find_sessions(
         &mut self,
         token: PresentedToken<'_>,
@@ -246,7 +246,7 @@ impl<'a> TokenUse<'a> {
             sessions.inspect_err(|_| self.user = sso.tickets.session_owner(token.grant.session))?;
         let login = &sessions.login;
         self.user = Some(login.tgt.principal.name.to_string());
-        // The refreshes of other clients do not keep this grant.
+        // Refreshes by other clients do not keep this grant alive.
         if sessions.is_browser_idle
             && sso
                 .tickets
@@ -276,7 +276,8 @@ impl<'a> TokenUse<'a> {
         Ok((sessions, origin))
     }
 
-    /// Decides for a token. Offline sessions always ask for the account, because no login vouches for them.
+    /// Authorizes a token. For an offline session the account is always rechecked, because there is
+    /// no recent login.
     async fn authorize(
         &mut self,
         token: PresentedToken<'_>,
@@ -301,7 +302,7 @@ impl<'a> TokenUse<'a> {
             Arc::clone(&self.client.service),
             AuthorizationPurpose::Delegation,
         );
-        // The source that is down may have what is missing.
+        // The unavailable source may have the attributes that would grant access.
         let authorized = authorized.map_err(|denial| {
             if is_incomplete {
                 Denial::SourceDown
@@ -404,7 +405,7 @@ impl<'a> TokenUse<'a> {
             .describe_rejected(code, refusal)
             .await
             .and_then(|recalled| recalled.user);
-        // Somebody has a copy of the code, so its tokens end too (RFC 6749, 4.1.2).
+        // The code has leaked, so revoke its tokens too (RFC 6749, 4.1.2).
         if refusal == TicketRejection::AlreadyUsed {
             match tickets.revoke_by_code(code).await {
                 Ok(()) => self.audit_revocation("its code was used again"),
@@ -441,7 +442,7 @@ impl<'a> TokenUse<'a> {
                 return Err(Denial::TokenReused);
             }
         };
-        // An older node would take this for a use by the browser.
+        // An older node would mistake this for a use by the browser.
         if result.authorized.session().offline.is_none()
             && tickets.all_support_format(GATE_FEATURE)
             && let Err(error) = tickets.record_refresh(token.grant, current).await
@@ -456,10 +457,10 @@ impl<'a> TokenUse<'a> {
     }
 }
 
-/// Consumes the ticket of an authorization code, and begins its grant.
+/// Consumes the ticket of an authorization code and creates its grant.
 ///
 /// # Errors
-/// Why the client gets no tokens. It is recorded.
+/// Returns the denial, which has already been audited.
 #[boxed]
 pub async fn redeem_code(
     context: &RequestContext<'_>,
@@ -472,10 +473,12 @@ pub async fn redeem_code(
     usage.audit(AuditAction::TokensNotCreated, result)
 }
 
-/// Uses the refresh token with this number. The account, the attributes and the client count as they are now.
+/// Redeems the refresh token with this number, using the current account, attributes and client
+/// definition.
 ///
 /// # Errors
-/// Why the client gets no tokens. It is recorded. After a temporary denial the token is still valid.
+/// Returns the denial, which has already been audited. After a temporary denial the token is still
+/// valid.
 #[boxed]
 pub async fn refresh<'a>(
     context: &'a RequestContext<'_>,
@@ -488,10 +491,10 @@ pub async fn refresh<'a>(
     usage.audit(AuditAction::TokensNotCreated, result)
 }
 
-/// Decides for an access token of `client`, at userinfo or introspection.
+/// Authorizes an access token of `client` for userinfo or introspection.
 ///
 /// # Errors
-/// Why it is not valid. It is recorded.
+/// Returns the denial, which has already been audited.
 #[boxed]
 pub async fn authorize_access_token<'a>(
     context: &'a RequestContext<'_>,
@@ -503,17 +506,17 @@ pub async fn authorize_access_token<'a>(
     Ok(usage.audit(AuditAction::TokenRefused, result)?.0)
 }
 
-/// Ends a grant with all its tokens, at the request of its client.
+/// Revokes a grant and all its tokens at the request of its client.
 ///
 /// # Errors
-/// The tokens go on.
+/// Fails if the cluster cannot store the revocation. The tokens then remain valid.
 pub async fn revoke(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     grant: GrantId,
 ) -> Result<(), TicketError> {
     let mut usage = TokenUse::new(context, client);
-    // A token of the client itself has no session.
+    // A client credentials token has no session.
     if grant.session != grant.key {
         usage.user = find_grant_sessions(context, grant.session)
             .await
@@ -525,8 +528,9 @@ pub async fn revoke(
     Ok(())
 }
 
-/// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.1
-/// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::ConsentStore::revoked_at).
+/// Ends a user's offline sessions for a client, and the client's newest grant in each other
+/// session. Nodes of release 0.1 need this after a consent is revoked, because they do not read
+/// [`revoked_at`](crate::consents::ConsentStore::revoked_at).
 pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, client_id: &str) {
     let (tickets, services) = (&context.sso.tickets, &context.sso.services);
     for session in tickets.user_sessions_bounded(user).collect::<Vec<_>>() {
@@ -553,19 +557,19 @@ pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, cl
     }
 }
 
-/// A client may have a token for itself now.
+/// Proof that a client may receive a token for itself now.
 #[non_exhaustive]
 pub struct AuthorizedClient {
-    /// What the token must carry.
+    /// Must be included in the token.
     pub origin: TokenOrigin,
-    /// Its scopes.
+    /// The granted scopes.
     pub scopes: Vec<String>,
 }
 
-/// Decides for the `client_credentials` grant.
+/// Authorizes a `client_credentials` grant.
 ///
 /// # Errors
-/// Why the client gets no token. It is recorded.
+/// Returns the denial, which has already been audited.
 pub fn authorize_client(
     context: &RequestContext<'_>,
     client: &ActiveClient,
@@ -587,10 +591,10 @@ pub fn authorize_client(
     )
 }
 
-/// Decides for such a token, which was issued at `issued_at`.
+/// Authorizes the use of a client credentials token.
 ///
 /// # Errors
-/// Why it is not valid. It is recorded.
+/// Returns the denial, which has already been audited.
 pub fn authorize_client_token(
     context: &RequestContext<'_>,
     client: &ActiveClient,

@@ -1,8 +1,9 @@
-//! `POST /login`: accepts credentials, or the consent to go on. Any node does this, even one that drains.
+//! Handles `POST /login`: credentials and the other forms of the login flow. Any node accepts them,
+//! even while draining.
 //!
-//! The cheapest checks come first and the password last. A form that is damaged, too old, from another site or for an
-//! unknown application never reaches the threads that check passwords. If the user has signed in meanwhile in another
-//! window, a form that is too old leads on without a password.
+//! The cheapest checks come first and the password last. A form that is malformed, expired,
+//! cross-site or for an unknown service never reaches the threads that verify passwords. If the
+//! user has meanwhile logged in from another window, an expired form continues with that session.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -34,40 +35,38 @@ struct LoginSubmission {
     username: TypedName,
     password: zeroize::Zeroizing<String>,
     options: LoginOptions,
-    /// The user does not want to be asked again.
+    /// The user no longer wants to confirm each service.
     disable_warn: bool,
-    /// What the page says that it has shown.
+    /// The digest of what the consent page displayed.
     consent_digest: String,
     event: FormEvent,
     new_password: NewPasswordForm,
     mfa: MfaForm,
     passkey: Option<PasskeyForm>,
-    /// Why the form has to be shown again; `None` if it is good.
+    /// Why the form has to be displayed again, or `None` if it is valid.
     failure: Option<LoginFailure>,
 }
 
-/// Which form of the login pages was sent.
+/// The value of `_eventId`, which identifies the submitted form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FormEvent {
     /// Credentials.
     Submit,
-    /// Consent to go on to an application with the existing session.
+    /// Confirmation to continue to a service with the existing session.
     Proceed,
-    /// The opposite: the application shall learn nothing.
+    /// Refusal to release attributes to the service.
     Decline,
-    /// The request for the form that changes the password.
     ShowPasswordForm,
-    /// The form that changes the password.
     ChangePassword,
     /// A second factor.
     Factor,
-    /// The request to set one up after the sign-in.
+    /// A request to enroll a second factor after the login.
     Enroll,
     /// The form of an interrupt of the login hook.
     Interrupt,
 }
 
-/// Answers `POST /login`.
+/// Handles `POST /login`.
 #[boxed]
 pub async fn handle_post(mut http: HttpRequest) -> Response {
     if let Some(provider) = super::upstream::provider_from_query(&http) {
@@ -133,7 +132,7 @@ impl RequestContext<'_> {
                     FormOrigin::Foreign => Some(LoginFailure::Origin),
                     FormOrigin::Own if fields.event.is_none() => Some(LoginFailure::Form),
                     FormOrigin::Own if expired => Some(LoginFailure::Expired),
-                    // The page that was confirmed does not name the application to which this request would lead.
+                    // The user confirmed a page for a different service.
                     FormOrigin::Own
                         if matches!(
                             fields.event,
@@ -148,7 +147,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Shows the form again if it came from another site. The log names both hosts, for the administrator of the proxy.
+    /// Displays the form again after a cross-site submission. Both hosts are logged, to help with
+    /// configuring the reverse proxy.
     fn refuse_origin(&self, request: &LoginRequest, username: &str) -> Response {
         let mut message = "a form from another site".to_owned();
         if let Some(from) = origin::claimed_host(self.headers) {
@@ -171,7 +171,7 @@ impl RequestContext<'_> {
         self.render_login_form(request, Some(LoginFailure::Origin), username)
     }
 
-    /// The sealed state of the form, and whether it is missing, forged or too old.
+    /// Returns the form's sealed state, and whether it is missing, forged or expired.
     fn open_flow_state(&self, form: &Form) -> (Option<FlowState>, bool) {
         let Ok(Some(execution)) = form.single("execution") else {
             return (None, true);
@@ -360,7 +360,7 @@ struct LoginFormFields<'a> {
 }
 
 fn parse_fields(form: &Form) -> Result<LoginFormFields<'_>, FormError> {
-    // Browsers leave out boxes that are not ticked, so a box is ticked if its field is present.
+    // Browsers omit unchecked boxes, so a box is checked if its field is present.
     let is_checked = |name: &'static str| -> Result<bool, FormError> {
         let value = form.single(name)?;
         Ok(value.is_some_and(|value| !value.eq_ignore_ascii_case("false")))

@@ -1,9 +1,11 @@
-//! A sign-in that lacks its second factor: who gave the password, and what the page asks for.
+//! The state of a login that is waiting for its second factor.
 //!
-//! A ticket of its own kind keeps it, which any node can take once. If the factor itself counts once, as a code does, the first
-//! page carries it instead, sealed. That saves two rounds between the nodes.
+//! The state is normally a transient ticket, which any node can consume once. If the factor is
+//! itself single-use, like a TOTP code, the first page carries the state in sealed form instead.
+//! That saves two round trips between nodes.
 //!
-//! *Security*: a sealed attempt cannot be consumed, only revoked. So it is good for some minutes, and never made anew.
+//! *Security*: a sealed attempt can be revoked but not consumed. It is therefore valid for only a
+//! few minutes, and is never renewed.
 
 use std::time::Duration;
 
@@ -25,25 +27,26 @@ use castor_user::User;
 use castor_util::formatting::to_hex;
 use castor_web::cookies;
 
-/// How long somebody can look for their phone.
+/// Enough time to find a phone.
 const PROMPT_LIFETIME: Duration = Duration::from_secs(5 * 60);
-/// How long somebody can install an app, scan and print.
+/// Enough time to install an app, scan the QR code and print the recovery codes.
 const ENROLLMENT_LIFETIME: Duration = Duration::from_secs(20 * 60);
-/// How long somebody can be at Duo, where they may have to enrol first.
+/// Enough time to enroll at Duo first.
 const DUO_LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// Most failures of one attempt.
+/// Per login attempt.
 pub(super) const MAX_FAILURES: u8 = 5;
 /// The cookie that binds attempts to their browser.
 pub(super) const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
-/// Hexadecimal digits in its value: the time when it was made, and 16 random bytes.
+/// The length of the cookie value: a timestamp and 16 random bytes, in hexadecimal.
 const ATTEMPT_DIGITS: usize = 48;
 
-/// What a sealed attempt belongs to. Nodes that read one tell the others by this name.
+/// The feature that a node advertises if it can open sealed attempts. Also used as the sealing
+/// context.
 pub(in crate::sign_in) const SEALED_ATTEMPT_FEATURE: &str = "sealed-attempt";
-/// Most bytes of an attempt that a page carries. Each form of the page repeats it.
+/// Kept small, because every form on the page repeats the sealed state.
 const MAX_SEALED_BYTES: usize = 8 << 10;
 
-/// A sign-in that lacks its second factor.
+/// A login that is waiting for its second factor.
 #[derive(Serialize, Deserialize)]
 pub(super) struct PendingMfa {
     #[serde(flatten)]
@@ -51,30 +54,31 @@ pub(super) struct PendingMfa {
     pub(super) handler: String,
     pub(super) remember_me: bool,
     pub(super) warn: bool,
-    /// Any of these is enough.
+    /// Any one of these factors completes the login.
     #[serde(rename = "wanted")]
     pub(super) accepted_factors: Vec<String>,
     pub(super) tries: u8,
     /// Digest of the cookie.
     pub(super) browser: String,
-    /// The secret of an app that is being set up, and its recovery codes.
+    /// During an enrollment, the new TOTP secret and recovery codes.
     #[serde(default)]
     pub(super) setup: Option<(String, Vec<String>)>,
-    /// What a security key has to sign, and the name of the person for a new key, both in hexadecimal.
+    /// The WebAuthn challenge and the user handle for a new key, both in hexadecimal.
     #[serde(default)]
     pub(super) challenge: String,
     #[serde(default)]
     pub(super) handle: String,
-    /// The pass of the help desk that allows it.
+    /// The code from the help desk that authorized the enrollment.
     #[serde(rename = "pass", default)]
     pub(super) enrollment_code: Option<EnrollmentCode>,
-    /// The factor is added to the session of the browser.
+    /// Whether the factor is added to the browser's existing session.
     #[serde(rename = "steps_up", default)]
     pub(super) is_step_up: bool,
-    /// The browser was sent to Duo.
+    /// Set when the browser is redirected to Duo.
     #[serde(rename = "at_duo", default, skip_serializing_if = "Option::is_none")]
     pub(super) duo: Option<DuoState>,
-    /// The ticket time at which the login must be complete. No answer extends it. Release 0.1 does not set it.
+    /// The ticket time by which the login must be complete. Retries do not extend it. Release 0.1
+    /// does not set it.
     #[serde(default)]
     pub(super) deadline: Option<WallMs>,
     /// When the user authenticated, if the login hook has interrupted since.
@@ -83,28 +87,29 @@ pub(super) struct PendingMfa {
     /// Earlier releases do not set it; see [`RequestContext::login_start`].
     #[serde(default)]
     start: Option<LoginStart>,
-    /// Set if the page carries it, except by earlier releases.
+    /// Set for a sealed attempt, except by earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) witness: Option<RestartWitness>,
-    /// The page carries it.
+    /// Whether the page carries this state instead of a ticket id.
     #[serde(skip)]
     pub(super) is_sealed: bool,
 }
 
-/// What Duo's answer has to fit, and how the sign-in goes on.
+/// The state for verifying Duo's response and resuming the login.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct DuoState {
-    /// The name of the person at Duo.
+    /// The user name at Duo.
     pub(super) user: String,
     pub(super) nonce: String,
-    /// The request for the login page, sealed, and the parameters beside it.
+    /// The sealed login request. The next two fields are parameters that it does not include.
     pub(super) execution: String,
     pub(super) authn_method: Option<String>,
     pub(super) locale: Option<String>,
 }
 
 impl PendingMfa {
-    /// An attempt that any of the `wanted` factors completes. `browser` is the value of the cookie.
+    /// Creates an attempt that any of `factors` completes. `browser` is the value of the attempt
+    /// cookie.
     pub(super) fn new(
         auth: AuthenticatedLogin,
         factors: &[Factor],
@@ -136,7 +141,7 @@ impl PendingMfa {
         }
     }
 
-    /// How long the user has for all pages of this attempt.
+    /// Returns the time that the user has for all pages of this attempt.
     pub(super) fn lifetime_ms(&self, record: &MfaRecord) -> u64 {
         let lifetime = match record.can_satisfy(&self.factors()) {
             false if record.enrollment_code.is_some() || !self.accepts(Factor::Duo) => {
@@ -148,13 +153,13 @@ impl PendingMfa {
         lifetime.as_secs() * 1000
     }
 
-    /// The factors of which any is enough.
+    /// Returns the factors that can complete the login.
     pub(super) fn factors(&self) -> Vec<Factor> {
         let all = Factor::ALL.into_iter();
         all.filter(|factor| self.accepts(*factor)).collect()
     }
 
-    /// What the answer has to fit.
+    /// Returns the values against which the response is verified.
     pub(super) fn seed(&self) -> ChallengeSeed {
         let secret = self.setup.as_ref().map(|(secret, _)| secret.clone());
         ChallengeSeed {
@@ -175,7 +180,7 @@ pub(super) fn digest(value: &str) -> String {
 }
 
 impl RequestContext<'_> {
-    /// Whether nobody can show twice what this page asks for, and every node reads a sealed attempt.
+    /// Returns whether all offered factors are single-use, and all nodes support sealed attempts.
     pub(super) fn can_seal_attempt(&self, pending: &PendingMfa, record: &MfaRecord) -> bool {
         let offered = record
             .factors()
@@ -190,7 +195,7 @@ impl RequestContext<'_> {
             && self.sso.tickets.all_support_format(SEALED_ATTEMPT_FEATURE)
     }
 
-    /// Keeps an attempt. Returns what the form has to send back.
+    /// Stores or seals an attempt. Returns the value for the form's hidden field.
     pub(super) async fn store_mfa_attempt(
         &self,
         pending: &PendingMfa,
@@ -218,7 +223,8 @@ impl RequestContext<'_> {
         .await
     }
 
-    /// When the login of an attempt began. For an attempt of an earlier release, that follows from the deadline.
+    /// Returns when the login began. For an attempt from an earlier release, this is derived from
+    /// the deadline.
     pub(super) fn login_start(&self, pending: &PendingMfa) -> LoginStart {
         pending.start.unwrap_or_else(|| {
             let factors = self
@@ -235,7 +241,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// The attempt that a form sends back, with the value of the cookie; `None` if it is over, or not of this browser.
+    /// Consumes the attempt of a form and returns it with the cookie value. Returns `None` if it
+    /// has expired, was revoked, or belongs to another browser.
     pub(super) async fn take_mfa_attempt(
         &self,
         input: &str,
@@ -260,7 +267,7 @@ impl RequestContext<'_> {
         }))
     }
 
-    /// Removes what binds attempts to this browser, since the user leaves it.
+    /// Removes the attempt cookie at logout, so that pending logins cannot be resumed.
     pub fn clear_attempt_cookie(&self) -> Option<HeaderValue> {
         let mut values = cookies::values(self.headers, ATTEMPT_COOKIE);
         values.next().and_then(|_| attempt_cookie(""))
@@ -287,9 +294,11 @@ impl RequestContext<'_> {
         })
     }
 
-    /// The value that binds attempts to this browser. For a while it stays the same, so that every tab can go on.
+    /// Returns the value that binds attempts to this browser. A recent one is reused, so that
+    /// logins in other tabs stay valid.
     ///
-    /// *Security*: the secret of a first factor follows from it, so one that somebody has planted must not last.
+    /// *Security*: the secret of the first TOTP authenticator is derived from it, so a value that
+    /// an attacker has planted must expire.
     pub(super) fn attempt_cookie_value(&self) -> String {
         let now = self.sso.tickets.now();
         let is_recent = |value: &&str| {
@@ -309,7 +318,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// The cookie of a browser that is asked for a factor; one without a value is removed.
+/// Builds the attempt cookie. An empty value removes it.
 pub(super) fn attempt_cookie(value: &str) -> Option<HeaderValue> {
     let lifetime = match value {
         "" => 0,

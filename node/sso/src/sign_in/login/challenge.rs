@@ -1,4 +1,5 @@
-//! The WebAuthn challenge of a login page. No node stores it: it follows from what the page sends back.
+//! The WebAuthn challenge of a login page. It is derived from values in the form, so no node has to
+//! store it.
 
 use castor_factors::webauthn::Challenge;
 use castor_proto::codec;
@@ -6,12 +7,12 @@ use castor_proto::seal::base64url;
 
 use castor_cluster::tickets::{AcceptorSet, Tickets};
 
-/// What nodes tell each other that can read deciders in a page.
+/// The feature that a node advertises if it can decode the deciders in a form.
 pub(in crate::sign_in) const CHALLENGE_DECIDERS_FEATURE: &str = "challenge-deciders";
-/// Longest text of the deciders: three members with the longest names.
+/// Enough to encode three members with names of the maximum length.
 const MAX_DECIDERS_BYTES: usize = 256;
 
-/// When a challenge was issued, and who decides whether it was used (rule 42).
+/// When a challenge was issued, and which nodes decide whether it was used (rule 42).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ChallengeParams {
     pub(super) issued_at: u64,
@@ -33,7 +34,6 @@ impl ChallengeParams {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
     pub(super) fn decode(text: &str) -> Option<Self> {
         let (issued_at, deciders) = match text.split_once('-') {
             Some((_, members)) if members.len() > MAX_DECIDERS_BYTES => return None,
@@ -50,7 +50,7 @@ impl ChallengeParams {
         })
     }
 
-    /// The text in the page.
+    /// Encodes the parameters for the form.
     pub(super) fn encode(&self) -> String {
         match &self.deciders {
             AcceptorSet::Voters => self.issued_at.to_string(),
@@ -64,8 +64,9 @@ impl ChallengeParams {
         }
     }
 
-    /// *Security*: the key signs date and deciders, too. So one answer always makes the same claim before the same
-    /// nodes, and that claim lasts as long as the answer is valid.
+    /// *Security*: the signature covers the time and the deciders too. An assertion therefore
+    /// always results in the same claim at the same nodes, and that claim lasts as long as the
+    /// assertion is valid.
     pub(super) fn challenge(&self, execution: &str) -> Challenge {
         let mut hasher = match &self.deciders {
             AcceptorSet::Voters => {

@@ -1,5 +1,5 @@
-//! Lets in somebody who has shown everything that is needed: begins the session, says what there is to say, and leads on to the
-//! application.
+//! Completes a login after all factors are verified: creates the session, displays any notice, and
+//! redirects to the service.
 
 use axum::response::Response;
 use castor_proto::ids::WallMs;
@@ -26,32 +26,33 @@ use castor_web::pages::{
     PasswordExpiry, PasswordExpiryPage,
 };
 
-/// The boxes of the login form: `rememberMe` and `warn`.
+/// The checkboxes of the login form: `rememberMe` and `warn`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LoginOptions {
     pub(super) remember_me: bool,
     pub(super) warn: bool,
 }
 
-/// Somebody whose password is right.
+/// A login whose first factor has been verified.
 pub(super) struct AuthenticatedLogin {
     pub(super) principal: User,
     /// The handler that accepted the password.
     pub(super) handler: &'static str,
     pub(super) options: LoginOptions,
     pub(super) start: LoginStart,
-    /// Whether this very request has asked the source of the account.
+    /// Whether the account was checked during this request.
     pub(super) is_account_checked: bool,
-    /// The session for which the password was typed, if a second factor is added to it.
+    /// In a step-up, the authentication of the existing session.
     pub(super) earlier: Option<PreviousSession>,
-    /// What to say before the browser goes on.
+    /// A page to display before the redirect to the service.
     pub(super) interstitial: Option<Interstitial>,
     pub(super) idp_requests: IdpRequests,
     /// When the user authenticated, if the login hook has interrupted since. Unlike `earlier`, it needs no session.
     pub(super) authenticated_at: Option<WallMs>,
 }
 
-/// What the IdP was asked for in this login. Asking for it again would be a loop.
+/// What this login has already requested from the external IdP. Requesting it again would cause a
+/// loop.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct IdpRequests {
     pub(super) factor: bool,
@@ -59,7 +60,7 @@ pub(super) struct IdpRequests {
 }
 
 impl AuthenticatedLogin {
-    /// A user whose source has accepted them in this request.
+    /// Creates a login for a user who was authenticated during this request.
     pub(super) fn new(
         principal: User,
         handler: &'static str,
@@ -80,16 +81,16 @@ impl AuthenticatedLogin {
     }
 }
 
-/// A page between the sign-in and the application.
+/// A page between the login and the service.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Interstitial {
-    /// The password ends soon.
+    /// The password expires soon.
     Password(#[serde(with = "StoredExpiryWarning")] ExpiryWarning),
     /// The second factor needs attention.
     Factor(FactorNotice),
 }
 
-/// The LDAP client has no serde.
+/// A remote definition, because the LDAP crate does not depend on serde.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "ExpiryWarning")]
 enum StoredExpiryWarning {
@@ -117,7 +118,7 @@ impl RequestContext<'_> {
         AuthenticatedLogin::new(principal, handler, options, start)
     }
 
-    /// Goes on with a user who has shown everything that Castor's own rules need.
+    /// Completes a login that meets Castor's own requirements, calling the login hook if necessary.
     pub(super) async fn complete_login(
         &self,
         request: &LoginRequest,
@@ -130,7 +131,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Starts the session of a user whom the login hook has allowed too, and goes on.
+    /// Creates the session for a login that the hook has also allowed, and builds the response.
     pub(super) async fn establish_session(
         &self,
         request: &LoginRequest,
@@ -141,7 +142,8 @@ impl RequestContext<'_> {
         let is_offered = || earlier.is_none() && self.offers_passkey(request, &principal);
         let page = page.or_else(|| is_offered().then_some(PASSKEY_OFFER));
         let earlier = earlier.or_else(|| self.earlier_upstream_login(&principal));
-        // An interrupted login is a new one for the service, but its credentials are as old as they are.
+        // To the service, an interrupted login is still a new one, but it keeps its original
+        // authentication time.
         let is_own_login = earlier.is_none();
         let earlier = earlier.or(auth.authenticated_at.map(earlier_without_session));
         self.bind_verified_factor(&principal);
@@ -156,7 +158,8 @@ impl RequestContext<'_> {
             lifetimes: lifetimes.unwrap_or_default(),
             earlier,
         };
-        // Whoever has set up a factor on the way typed the password for this application, too.
+        // A user who enrolled a factor right after the login also entered the password for this
+        // service.
         let is_new = is_own_login || self.has_new_login(target).await;
         let needs_consent = match target {
             Some(target) => {
@@ -223,7 +226,8 @@ impl RequestContext<'_> {
         )
     }
 
-    /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
+    /// Returns the authentication at the external IdP that the session continues, unless the user
+    /// has just authenticated there.
     fn earlier_upstream_login(&self, user: &User) -> Option<PreviousSession> {
         let upstream = user
             .login
@@ -239,10 +243,11 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Goes on with the browser's session if the same user signed in again and the session is not near its end, so that
-    /// signing out still reaches every application. Otherwise starts a new session, which replaces the old one. It
-    /// always starts a new one if fresh credentials were required, because the session holds the time at which they
-    /// were given, and if the cookie is bound to another address or browser.
+    /// Reuses the browser's session if the same user logged in again and it is not close to expiry,
+    /// so that logout still reaches every service. Otherwise creates a session that replaces it.
+    ///
+    /// A new session is always created if fresh credentials were required, because a session
+    /// records its authentication time, or if the cookie is pinned to another address or browser.
     async fn reuse_or_create_session(
         &self,
         request: &LoginRequest,
@@ -288,8 +293,9 @@ impl RequestContext<'_> {
         Ok(created)
     }
 
-    /// The session that a new one replaces, and whether the login could go on with it. If its cookie is bound to another
-    /// address or browser, only the same user can replace it. Otherwise their old session would count against their limit.
+    /// Returns the session that a new one would replace, and whether it could be reused instead. If
+    /// its cookie is pinned to another address or browser, only the same user replaces it, so that
+    /// it stops counting against their limit.
     async fn find_replaceable_session(
         &self,
         cookie: &SessionCookie,
@@ -307,18 +313,20 @@ impl RequestContext<'_> {
             .then_some((old, is_live && is_bound_here))
     }
 
-    /// The family by which the tokens of `old` live on in the next session of its user.
+    /// Returns the session family through which the tokens of `old` stay valid in the user's next
+    /// session.
     fn family_to_join(&self, old: &Session, user: &User) -> Option<String> {
         let old_login = &old.tgt.principal.login;
-        // *Security*: with the password alone, they would escape the help desk's revocation of the bypass code.
+        // *Security*: otherwise a password login would let the tokens survive the revocation of the
+        // bypass code.
         let may_inherit =
             old_login.bypass_code_expiry().is_none() || user.login.has_verified_factor();
         (may_inherit && self.sso.tickets.all_support_format(gate::GATE_FEATURE))
             .then(|| old_login.family_alias(old.key()))
     }
 
-    /// Ends the browser's old session. If it belongs to the same user, the new session takes over its applications, and
-    /// they get a logout request when that one ends. Otherwise they get it now.
+    /// Ends the browser's old session. For the same user, the new session inherits the visited
+    /// services. Otherwise they get their logout requests now.
     async fn replace_session(&self, old: Session, new: &Session) {
         let tickets = &self.sso.tickets;
         let is_same_user = old.tgt.principal.is_same_account(&new.tgt.principal);
@@ -359,8 +367,8 @@ impl RequestContext<'_> {
         });
     }
 
-    /// Shows a notice after the sign-in that the password expires soon. Not for an application that requires fresh
-    /// credentials, because the user would have to type them again.
+    /// Warns after the login that the password expires soon. Not used if the service requires fresh
+    /// credentials, because the user would have to enter them again.
     fn render_expiry_warning(
         &self,
         request: &LoginRequest,
@@ -391,7 +399,6 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Says something about the second factor of a user.
     pub(super) fn render_factor_notice(
         &self,
         request: &LoginRequest,
@@ -420,7 +427,6 @@ impl RequestContext<'_> {
         response
     }
 
-    /// The page of the institution about second factors.
     pub(super) fn mfa_help_link(&self) -> Option<String> {
         let config = self.sso.config.load();
         let link = config.web.help.factor.as_ref();
@@ -428,7 +434,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// An earlier authentication that no session limits.
+/// Describes an earlier authentication that has no session to limit its lifetime.
 fn earlier_without_session(authenticated_at: WallMs) -> PreviousSession {
     PreviousSession {
         authenticated_at,

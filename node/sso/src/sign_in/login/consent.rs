@@ -1,4 +1,4 @@
-//! What people allow applications to learn: whether it has to be asked, and the answer.
+//! Checks whether a login needs the user's consent, and records it.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use castor_ops::audit::AuditAction;
 use castor_services::user_view::UserView;
 use castor_user::{AccountId, User};
 
-/// How long a sign-in waits for a directory or a disk, neither of which it needs.
+/// How long a login waits for the directory or for storage. It can proceed without either.
 const CONSENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl RequestContext<'_> {
-    /// What the application learns about somebody who has yet to allow it.
+    /// Returns the attribute release to which the user still has to consent, if any.
     pub(super) async fn missing_consent(
         &self,
         target: &LoginTarget,
         user: &User,
         authenticated_at: WallMs,
     ) -> Option<ConsentRequest> {
-        // An older node could not read the answer.
+        // An older node could not process the consent form.
         if !self.sso.tickets.all_support_format(CONSENT_FEATURE) {
             return None;
         }
@@ -46,8 +46,8 @@ impl RequestContext<'_> {
         (!has_consent).then_some(request)
     }
 
-    /// Remembers what the person allows. If that fails, they are asked again another time. Whether it takes long or not, the
-    /// answer counts for this sign-in.
+    /// Audits and stores a consent. It applies to this login even if storing is slow or fails;
+    /// after a failure, the user is prompted again next time.
     #[boxed]
     pub(super) async fn record_consent(&self, user: &User, request: &ConsentRequest) {
         let user_name = &user.name;

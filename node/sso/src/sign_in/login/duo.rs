@@ -1,7 +1,8 @@
-//! Sends somebody who has given the password to Duo, and takes them back at `GET /duo`.
+//! Redirects a user to Duo after the password, and handles the callback at `GET /duo`.
 //!
-//! Meanwhile the [`attempt`](super::attempt) is a ticket, whose id is Duo's `state`. So any node can take the answer, once, and
-//! only from the browser that gave the password.
+//! In between, the [`attempt`](super::attempt) is a ticket whose id is sent as Duo's `state`. Any
+//! node can therefore accept the callback, but only once, and only from the browser that submitted
+//! the password.
 
 use axum::response::Response;
 use castor_config::DuoConfig;
@@ -30,10 +31,11 @@ use castor_web::pages::{
     DuoFailure, DuoPage, DuoRetry, ErrorPageKind, FactorFailure, FactorField, LoginFailure, Page,
 };
 
-/// Stands in `state` between the attempt and the sealed request, which has none.
+/// Separates the attempt id in `state` from the sealed request, which never contains this
+/// character.
 const SEPARATOR: char = '.';
 
-/// A sign-in that goes to Duo, or comes back.
+/// A login on its way to or from Duo.
 pub(super) struct DuoLogin<'a> {
     pub(super) request: &'a LoginRequest,
     pub(super) pending: PendingMfa,
@@ -42,7 +44,7 @@ pub(super) struct DuoLogin<'a> {
     pub(super) earlier: Option<PreviousSession>,
 }
 
-/// Answers `GET /duo`.
+/// Handles `GET /duo`.
 #[boxed]
 pub async fn handle_callback(http: HttpRequest) -> Response {
     let context = http.context();
@@ -59,7 +61,7 @@ pub async fn handle_callback(http: HttpRequest) -> Response {
     let Some((duo_state, pending)) = attempt else {
         return context.restart_duo_login(execution).await;
     };
-    // The return address is constant, so it lacks what the address of the login page had.
+    // The redirect URI is fixed, so restore the parameters of the original request.
     let client = ClientInfo {
         authn_method: duo_state.authn_method.clone(),
         locale: duo_state.locale.as_deref().and_then(LocaleTag::parse),
@@ -78,7 +80,7 @@ fn query_parameter<'q>(query: &'q Form, name: &'static str) -> Option<&'q str> {
     query.single(name).ok().flatten()
 }
 
-/// Asks Duo about the code that the browser has brought, if there is one.
+/// Exchanges the code in the callback, or converts its error parameters.
 async fn verify_callback(
     api: &DuoApi<'_>,
     query: &Form,
@@ -106,7 +108,7 @@ impl DuoState {
 }
 
 impl RequestContext<'_> {
-    /// Sends the browser to Duo if that works. Otherwise the failure mode decides.
+    /// Redirects the browser to Duo, or applies the failure mode if the health check fails.
     pub(super) async fn redirect_to_duo(&self, mut login: DuoLogin<'_>) -> Response {
         let config = self.sso.config.load_full();
         let factors = self.sso.factors.as_ref();
@@ -143,7 +145,7 @@ impl RequestContext<'_> {
             Ok(id) => format!("{id}{SEPARATOR}"),
             Err(error) => return self.render_ticket_error(error),
         };
-        // So the application is known even when the attempt is gone.
+        // Include the request, so that the service is still known if the attempt is lost.
         if state.len() + duo_state.execution.len() <= MAX_STATE_CHARS {
             state.push_str(&duo_state.execution);
         }
@@ -211,19 +213,21 @@ impl RequestContext<'_> {
         self.complete_login(&request, auth).await
     }
 
-    /// The request with which the person came to the login page. One that is lost names no application.
+    /// Restores the original login request. If it cannot be opened, returns a request without a
+    /// service.
     pub(super) fn restore_login_request(
         &self,
         execution: &str,
     ) -> Result<LoginRequest, Box<Response>> {
         let tickets = &self.sso.tickets;
-        // The attempt has a limit of its own, and a request is no credential.
+        // No age limit: the attempt has its own, and a request is not a credential.
         let flow = FlowState::open(execution, &tickets.keyring(), tickets.now(), u64::MAX);
         let request = self.resolve_login_request(flow.unwrap_or_default(), false);
         request.map_err(|refusal| Box::new(self.refuse_login(&refusal)))
     }
 
-    /// Answers a browser without an attempt. After the back button it has a session; otherwise it starts with the password.
+    /// Handles a callback without an attempt. After the back button, the browser already has a
+    /// session; otherwise it gets the login form.
     async fn restart_duo_login(&self, execution: &str) -> Response {
         match self.restore_login_request(execution) {
             Ok(request) => self.handle_missing_attempt(&request).await,
@@ -231,10 +235,11 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether somebody may go on with the password alone while Duo is down.
+    /// Returns whether the password alone is accepted while Duo is down.
     ///
-    /// *Security*: not a user who has a factor that counts here. The attempt may be
-    /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
+    /// *Security*: never for a user who has another acceptable factor. The attempt may have been
+    /// started for another service, and any client can narrow the requirement to Duo with
+    /// `authn_method`, so neither is trusted.
     fn may_skip_duo(&self, login: &DuoLogin<'_>) -> bool {
         let service = login.request.service();
         let missing = self.missing_factors(service, &login.pending.user.clone());
@@ -244,7 +249,7 @@ impl RequestContext<'_> {
             && !(login.record.is_protected() && has_other)
     }
 
-    /// Goes on as the failure mode allows.
+    /// Completes the login with a Duo waiver, as the failure mode allows.
     async fn continue_without_duo(&self, login: DuoLogin<'_>, error: &DuoError) -> Response {
         let request = login.request;
         let Some(mut auth) = self.login_from_attempt(&login.pending, login.earlier) else {
@@ -278,7 +283,7 @@ impl RequestContext<'_> {
         self.render_duo_failure(login, (failure, detail)).await
     }
 
-    /// Says why, on a page from which the person can try again, or choose another factor.
+    /// Audits the failure, and renders a page on which the user can retry or choose another factor.
     async fn render_duo_failure(&self, login: DuoLogin<'_>, cause: (DuoFailure, &str)) -> Response {
         let (request, mut pending, (failure, detail)) = (login.request, login.pending, cause);
         let reason = refused_factor::audit_reason(FactorFailure::Duo(failure));
@@ -347,7 +352,7 @@ impl LoginRequest {
         self.target.as_ref().map(|target| &*target.service)
     }
 
-    /// What the application says about Duo.
+    /// Returns the Duo policy of the requested service.
     pub(super) fn duo_policy(&self) -> DuoPolicy {
         let policy = self.service().map(|service| service.factors.duo.clone());
         policy.unwrap_or_default()
@@ -355,7 +360,7 @@ impl LoginRequest {
 }
 
 impl PendingMfa {
-    /// The name of the person at Duo: the first value of this attribute, or without one the user name.
+    /// Returns the first value of `attribute`, or the user name if no attribute is configured.
     fn duo_user_name(&self, attribute: Option<&str>) -> Option<String> {
         let name = match attribute {
             Some(attribute) => attributes::get(&self.user.attributes, attribute)?

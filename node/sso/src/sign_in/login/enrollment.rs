@@ -1,7 +1,8 @@
-//! Sets up the first second factor of somebody, at the sign-in that needs it.
+//! Enrolls a user's first MFA factor during a login that requires one.
 //!
-//! Until a right code proves that the phone has the secret, nothing is stored. The secret follows from a cookie, so a page that
-//! is opened again shows the same one, and the phone collects no dead entries.
+//! Nothing is stored until a valid code proves that the authenticator has the secret. The secret is
+//! derived from a cookie, so reopening the page shows the same one, and the authenticator app does
+//! not accumulate unusable entries.
 
 use castor_factors::recovery::{CODE_BYTES, CODES_PER_SET, RecoveryCode};
 use castor_factors::totp::TotpSecret;
@@ -18,7 +19,7 @@ use castor_services::factors::Factor;
 use castor_user::UserName;
 
 impl RequestContext<'_> {
-    /// A secret and recovery codes for somebody who has no factor yet. `browser` is the value of the cookie.
+    /// Derives a TOTP secret and recovery codes. `browser` is the value of the attempt cookie.
     pub(super) fn derive_enrollment_secrets(
         &self,
         browser: &str,
@@ -26,7 +27,8 @@ impl RequestContext<'_> {
         record: &MfaRecord,
     ) -> (String, Vec<String>) {
         let ring = self.sso.tickets.keyring();
-        // *Security*: another pass of the help desk leads to another secret, because the phone with the last one may be lost.
+        // *Security*: a new enrollment code must yield a new secret, because the phone with the old
+        // one may have been lost.
         let enrollment_code = serde_json::to_vec(&record.enrollment_code).unwrap_or_default();
 
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 first second factor v1");
@@ -51,7 +53,7 @@ impl RequestContext<'_> {
         )
     }
 
-    /// Registers the first factor of a person, with its recovery codes.
+    /// Stores the user's first authenticator together with the recovery codes.
     pub(super) async fn enroll_first_factor(
         &self,
         factors: &MfaManager,
@@ -68,9 +70,10 @@ impl RequestContext<'_> {
         let hashes: Vec<_> = codes.iter().map(|code| code.hash(&key)).collect();
         let account = self.identify(&pending.user).await;
         let change = |record: &mut MfaRecord| {
-            // The last attempt may have been stored although it could not say so.
+            // A previous attempt may have been stored although it reported an error.
             let is_done = !hashes.is_empty() && record.recovery == hashes;
-            // Somebody else with the password may have been faster, or the help desk has given another pass.
+            // Another client with the password may have enrolled first, or the help desk may have
+            // issued a new code.
             let is_first =
                 record.factors().is_empty() && record.enrollment_code == pending.enrollment_code;
             let is_added = is_first && enroll(record).is_ok();

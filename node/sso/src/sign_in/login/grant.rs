@@ -15,8 +15,8 @@ use castor_cluster::tickets::{Session, TicketError};
 use castor_web::pages::{ErrorPageKind, LoginFailure};
 
 impl RequestContext<'_> {
-    /// Goes on to the service with an existing session. If the session ends meanwhile, the user has to log in again; with
-    /// `gateway` the browser goes on without a ticket.
+    /// Issues a ticket from an existing session. If the session has just ended, the user has to log
+    /// in again, or with `gateway` returns without a ticket.
     pub(super) async fn grant_from_session(
         &self,
         request: &LoginRequest,
@@ -28,7 +28,8 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// The same, also after an interrupt of the login hook.
+    /// Issues a ticket and redirects to the service. `progress` is set after an interrupt of the
+    /// login hook.
     pub(super) async fn grant_ticket(
         &self,
         request: &LoginRequest,
@@ -73,7 +74,8 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Goes on to the service after a login. `first` is the ticket that was created together with the session.
+    /// Redirects to the service after a login. `first_ticket` was created together with the
+    /// session.
     pub(super) async fn grant_after_login(
         &self,
         request: &LoginRequest,
@@ -98,7 +100,6 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The page for a denial of the gate.
     pub(super) fn render_denial(&self, request: &LoginRequest, denial: &Denial) -> Response {
         let redirect_url = request
             .target

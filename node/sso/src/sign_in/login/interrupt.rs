@@ -1,7 +1,9 @@
-//! Takes a browser through the login hook: shows its denials and interrupts, and goes on when the user returns.
+//! The browser side of the login hook: displays its denials and interrupts, and resumes when the
+//! user returns.
 //!
-//! A login that waits has no session. Its state is stored, and any node can take it once, and only for the browser
-//! that began it. The hook is then called again, because only it knows whether the user has done what it wanted.
+//! An interrupted login has no session yet. Its state is stored, and any node can consume it once,
+//! for the same browser only. The hook is then called again, because only the hook knows whether
+//! the user has met its conditions.
 
 use axum::response::{IntoResponse as _, Response};
 use castor_proto::ids::WallMs;
@@ -40,7 +42,7 @@ const COOKIE_DIGITS: usize = 32;
 /// A login that the hook has interrupted.
 #[derive(Serialize, Deserialize)]
 struct PendingInterrupt {
-    /// The request for the login page, sealed.
+    /// The sealed login request.
     execution: String,
     /// Digest of the cookie.
     browser: String,
@@ -48,7 +50,7 @@ struct PendingInterrupt {
     waiting: InterruptedStep,
 }
 
-/// What an interrupt hands on to the next call.
+/// The state that is carried from an interrupt to the next hook call.
 #[derive(Serialize, Deserialize)]
 pub(super) struct InterruptProgress {
     pub(super) resumed: ResumedInterrupt,
@@ -56,15 +58,15 @@ pub(super) struct InterruptProgress {
     deadline: WallMs,
 }
 
-/// What the user gets if the hook allows it.
+/// What is created once the hook allows it.
 #[derive(Serialize, Deserialize)]
 enum InterruptedStep {
     Session(SuspendedLogin),
-    /// For the session with this key.
+    /// A service ticket for the session with this key.
     Ticket {
         session: String,
         from_new_login: bool,
-        /// Whose limit applies when it is stored.
+        /// The user whose limit on pending logins applies.
         #[serde(skip)]
         user: String,
     },
@@ -84,7 +86,7 @@ struct SuspendedLogin {
     #[serde(rename = "asked_of_idp")]
     idp_requests: IdpRequests,
     authenticated_at: WallMs,
-    /// Stands for the factors that the user had; `None` if they could not be read.
+    /// The digest of the user's factors, or `None` if they were unreadable.
     factors: Option<String>,
     /// Earlier releases do not set it.
     #[serde(default)]
@@ -92,7 +94,8 @@ struct SuspendedLogin {
 }
 
 impl RequestContext<'_> {
-    /// Makes the calls that are missing before a session, and asks for the second factor that they lead to.
+    /// Makes the remaining hook calls before a session is created, and prompts for a second factor
+    /// if a verdict requires one.
     #[boxed]
     pub(super) async fn run_login_hooks(
         &self,
@@ -130,7 +133,8 @@ impl RequestContext<'_> {
         self.establish_session(request, auth).await
     }
 
-    /// Asks for a second factor if one is needed. An old login at an IdP must not enrol the first one.
+    /// Prompts for a second factor if needed. An old login at an external IdP must first be renewed
+    /// before it can enroll one.
     async fn require_factor_after_hook(
         &self,
         request: &LoginRequest,
@@ -142,7 +146,7 @@ impl RequestContext<'_> {
         Box::pin(self.require_second_factor(request, auth)).await
     }
 
-    /// Answers a browser whose session gets no ticket because of the hook.
+    /// Responds when the hook withholds a ticket from an existing session.
     #[boxed]
     pub(super) async fn handle_ticket_hook_stop<'a>(
         &'a self,
@@ -198,11 +202,11 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The page for a denial or a failure of the hook.
+    /// Renders the page for a denial or a failure of the hook.
     pub(super) fn render_hook_error(&self, stop: &HookStop) -> Response {
         let reference = audit::reference(&self.client.request_id);
         let (status, page) = match stop {
-            // With 503 a proxy would ask the next node, and count this one as failed.
+            // With 503, a proxy would try the next node and mark this one as failed.
             HookStop::Failed(_) => (
                 StatusCode::FAILED_DEPENDENCY,
                 HookPage::Failed { reference },
@@ -221,7 +225,7 @@ impl RequestContext<'_> {
         self.page(status, &Page::Hook(Box::new(page)), &CspOptions::default())
     }
 
-    /// Keeps the login, and shows the page.
+    /// Stores the login and renders the interrupt page.
     async fn render_interrupt(
         &self,
         request: &LoginRequest,
@@ -232,7 +236,7 @@ impl RequestContext<'_> {
         let Some(execution) = self.seal_flow(&request.flow) else {
             return self.error(ErrorPageKind::BadRequest);
         };
-        // The same for all tabs, so that each can go on.
+        // Reuse the cookie value, so that logins in other tabs stay valid.
         let is_valid = |value: &&str| {
             value.len() == COOKIE_DIGITS && value.bytes().all(|digit| digit.is_ascii_hexdigit())
         };
@@ -316,13 +320,14 @@ impl RequestContext<'_> {
         .await
     }
 
-    /// `None` if it was taken before, is too old, or is not of this browser.
+    /// Returns `None` if the state was already consumed, has expired, or belongs to another
+    /// browser.
     async fn take_interrupt(
         &self,
         state_id: &str,
     ) -> Result<Option<PendingInterrupt>, TicketError> {
         let browsers: Vec<String> = cookies::values(self.headers, COOKIE).map(digest).collect();
-        // A link checker has no cookie, and must not use it up.
+        // A link checker has no cookie, and must not consume the state.
         if browsers.is_empty() {
             return Ok(None);
         }
@@ -334,7 +339,7 @@ impl RequestContext<'_> {
         }))
     }
 
-    /// Goes on after an interrupt. `asked` counts only if that is over.
+    /// Resumes after an interrupt. `request` is used only if the stored state is gone.
     #[boxed]
     pub(super) async fn resume_interrupt(
         &self,
@@ -342,7 +347,7 @@ impl RequestContext<'_> {
         state_id: &str,
         is_posted: bool,
     ) -> Response {
-        // Before the state is consumed.
+        // Defer before the state is consumed.
         if self.defer_for_hook().await {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         }
@@ -386,7 +391,8 @@ impl RequestContext<'_> {
         self.render_login_form(&request, Some(LoginFailure::Expired), "")
     }
 
-    /// `None` if the source of the account is gone, or the session to which a factor was added, or perhaps the passkey.
+    /// Returns `None` if the authentication handler or the step-up session is gone, or if the
+    /// login's passkey may have been removed.
     fn restore_login(
         &self,
         suspended: SuspendedLogin,
@@ -398,7 +404,7 @@ impl RequestContext<'_> {
         });
         let is_unchanged = suspended.factors.is_some()
             && suspended.factors == factors_digest(self, &principal.name);
-        // Without the passkey nothing is left of such a login.
+        // The passkey was the only credential of this login.
         if !is_unchanged && principal.login.is_passkey() {
             return None;
         }
@@ -433,7 +439,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// What is kept of a login while it waits. Waiting must not make its credentials newer.
+    /// Converts a login to its stored form. Records the current time, so that the credentials do
+    /// not appear newer on resumption.
     fn suspend_login(&self, mut auth: AuthenticatedLogin) -> SuspendedLogin {
         let now = self.sso.tickets.now();
         if auth.principal.login.factor_time().is_none() {
@@ -456,7 +463,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether the factor of a login that has waited has neither expired nor been revoked.
+    /// Returns whether the factor of a suspended login has neither expired nor been revoked.
     fn is_factor_still_valid(&self, user: &User) -> bool {
         let (login, now) = (&user.login, self.sso.tickets.now());
         let age = now.saturating_sub(login.factor_time().unwrap_or(now));
@@ -471,13 +478,13 @@ impl RequestContext<'_> {
                         .active_bypass_code(&record)
                         .is_some_and(|code| code.until == expires_at)
                 }),
-            // Its cookie is checked again.
+            // The browser's cookie will be checked again.
             Some(FactorProof::TrustedBrowser) => false,
             Some(FactorProof::Presented) | None => true,
         }
     }
 
-    /// Goes on with a login whose account or factor may have been revoked while it waited.
+    /// Resumes a login whose account or factor may have been revoked in the meantime.
     async fn resume_login(
         &self,
         request: &LoginRequest,
@@ -511,7 +518,7 @@ impl RequestContext<'_> {
         );
     }
 
-    /// Removes what binds interrupted logins to this browser, since the user leaves it.
+    /// Removes the interrupt cookie at logout, so that interrupted logins cannot be resumed.
     pub fn clear_interrupt_cookie(&self) -> Option<HeaderValue> {
         let mut values = cookies::values(self.headers, COOKIE);
         values.next().and_then(|_| cookie("", 0))

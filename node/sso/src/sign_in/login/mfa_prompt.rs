@@ -1,7 +1,7 @@
-//! Asks for a second factor, after the password and before there is a session.
+//! Prompts for a second factor after the password, before a session is created.
 //!
-//! A user who has a session without the factor is asked for just that. The next session has it, and is otherwise as old as
-//! the last one: nobody has typed the password again.
+//! In a step-up, a user who already has a session is prompted only for the factor. The new session
+//! keeps the authentication time of the old one, because the password was not entered again.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -31,8 +31,8 @@ use castor_web::pages::{
 };
 
 impl RequestContext<'_> {
-    /// Goes on with a user whose credentials were accepted. One who needs a second factor is asked for it first, and not
-    /// told that the password expires soon.
+    /// Continues a login after the first factor. An MFA prompt takes the place of a password expiry
+    /// warning.
     pub(super) async fn continue_after_first_factor(
         &self,
         request: &LoginRequest,
@@ -44,7 +44,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Asks for a second factor if one is needed. Otherwise returns the person, who can go on.
+    /// Returns the login if it may proceed, or else the response that prompts for a second factor
+    /// or refuses.
     pub(super) async fn require_second_factor(
         &self,
         request: &LoginRequest,
@@ -53,7 +54,7 @@ impl RequestContext<'_> {
         self.mark_exemption(&mut auth.principal);
         let target = request.target.as_ref();
         let service = target.map(|target| &*target.service);
-        // They may have another name than when they set up their factor.
+        // The user may have been renamed since enrollment.
         let ownership = self.mfa_ownership(&auth.principal, auth.handler).await;
         let required = self.required_factors(service, &auth.principal, ownership);
         let user_name = &auth.principal.name;
@@ -84,17 +85,17 @@ impl RequestContext<'_> {
         ))
     }
 
-    /// The same for a user who has a session without the factor.
+    /// Prompts for the second factor that an existing session lacks.
     #[boxed]
     pub(super) async fn step_up(&self, request: &LoginRequest, session: &Session) -> Response {
         match self.login_from_session(session) {
-            // If the browser is remembered, no page is needed.
+            // A trusted browser needs no prompt.
             Some(auth) => self.continue_after_first_factor(request, auth).await,
             None => self.render_login_form(request, None, ""),
         }
     }
 
-    /// Sets up a factor for a user who has just signed in without one.
+    /// Starts the enrollment for a user who has just logged in without a second factor.
     pub(super) async fn start_enrollment(&self, request: &LoginRequest) -> Response {
         let session = self.live_session().await;
         let Some(auth) = session.and_then(|session| self.login_from_session(&session)) else {
@@ -115,8 +116,9 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The owner of a session. `None` if the password is too old for a first factor: whoever sits at a browser that was left
-    /// open must not set one up. Beside Duo nobody can do that at the login page.
+    /// Derives a step-up login from a session. Returns `None` if the user has no factor and the
+    /// password was not entered recently, so that an unattended browser cannot be used to enroll
+    /// one. With Duo, the login page offers no such enrollment anyway.
     pub(super) fn login_from_session(&self, session: &Session) -> Option<AuthenticatedLogin> {
         let tgt = &session.tgt;
         let age = self
@@ -145,7 +147,7 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Asks for one of these factors. Whoever has none sets one up.
+    /// Prompts for one of the `required` factors, or starts an enrollment if the user has none.
     async fn start_mfa(
         &self,
         request: &LoginRequest,
@@ -187,7 +189,8 @@ impl RequestContext<'_> {
         }
         let enrolled = record.factors();
         if !enrolled.iter().any(|factor| required.contains(factor)) {
-            // *Security*: the password must not get round Duo. The account page asks for Duo, and then sets one up.
+            // *Security*: enrolling with only the password would bypass Duo. The account page
+            // requires Duo before enrollment.
             if !enrolled.is_empty() || (self.has_duo() && record.enrollment_code.is_none()) {
                 return self.refuse_without_factor(
                     request,
@@ -222,7 +225,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether somebody who sets up a factor has a session that is good without it.
+    /// Returns whether the user's session is sufficient without the factor that is being enrolled.
     fn can_skip_enrollment(&self, request: &LoginRequest, pending: &PendingMfa) -> bool {
         let target = request.target.as_ref();
         let user = pending.user.clone();
@@ -248,7 +251,7 @@ impl RequestContext<'_> {
         self.render_factor_notice(request, notice)
     }
 
-    /// Refuses somebody at an application that accepts only Duo, which is not set up.
+    /// Refuses a login to a service that accepts only Duo when Duo is not configured.
     fn refuse_without_duo(&self, request: &LoginRequest, user_name: &str) -> Response {
         let message =
             "a service accepts only Duo, and [factors.duo] is not set up, or has another id";
@@ -264,7 +267,8 @@ impl RequestContext<'_> {
         self.render_factor_notice(request, FactorNotice::NoDuo)
     }
 
-    /// For how many days a browser can be remembered; `None` where that would not count.
+    /// Returns for how many days a browser can be trusted, or `None` if that is not allowed for
+    /// this service.
     fn trusted_browser_days(&self, request: &LoginRequest) -> Option<u64> {
         let target = request.target.as_ref();
         let is_allowed = target.is_none_or(|target| !target.service.factors.ignore_trusted_browser);
@@ -273,7 +277,7 @@ impl RequestContext<'_> {
         (days > 0 && is_allowed).then_some(days)
     }
 
-    /// Keeps the attempt and shows its page.
+    /// Stores the pending login and renders the MFA page.
     pub(super) async fn render_mfa_prompt(
         &self,
         request: &LoginRequest,
@@ -309,7 +313,7 @@ impl RequestContext<'_> {
             username: username.into(),
             service: target.map(|target| target.service.name.clone()),
             views,
-            // They stand for the codes of an app, so they help only where those do.
+            // Recovery codes replace TOTP codes, so they are offered only where TOTP is accepted.
             recovery: pending.accepts(Factor::Totp)
                 && setup.is_none()
                 && !record.recovery.is_empty(),
@@ -347,7 +351,8 @@ impl RequestContext<'_> {
         factors.is_some_and(|factors| factors.active_bypass_code(record).is_some())
     }
 
-    /// What the page needs for each factor that is wanted and that the person can show or set up; nothing for the others.
+    /// Returns the template values for each factor. They are empty unless the factor is accepted
+    /// and the user can verify or enroll it.
     fn factor_views(
         &self,
         pending: &PendingMfa,

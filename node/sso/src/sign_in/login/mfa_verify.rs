@@ -1,8 +1,9 @@
-//! Accepts a second factor.
+//! Verifies the second factor of a login.
 //!
-//! After the password there is only an [`attempt`](super::attempt), for some minutes, and only in the browser that gave the
-//! password. A wrong code makes a new attempt. After five, the page asks for the password again. What keeps people from guessing
-//! is the [count](crate::factors) of wrong codes, which is that of the person.
+//! After the password there is only an [`attempt`](super::attempt), which lasts a few minutes and
+//! is bound to the browser. Each invalid code replaces it with a new one, and after five the user
+//! has to enter the password again. The actual defense against brute force is the [failure
+//! count](crate::factors) per user.
 
 use axum::response::Response;
 
@@ -23,27 +24,27 @@ use castor_user::{FactorProof, UserName};
 use castor_web::pages::{ErrorPageKind, FactorField, FactorNotice, LoginFailure};
 use castor_web::paths::ACCOUNT;
 
-/// The fields of the form.
+/// The fields of the MFA form.
 #[derive(Default)]
 pub(super) struct MfaForm {
     pub(super) attempt: String,
-    /// What the user has typed, or the browser got from a device.
+    /// The entered code or the WebAuthn response.
     pub(super) text: zeroize::Zeroizing<String>,
-    /// The factor in whose field it was.
+    /// The factor whose field was filled in.
     pub(super) factor: Option<Factor>,
-    /// Which field for codes it was.
+    /// Which of the code fields was used.
     pub(super) field: FactorField,
     pub(super) remember: bool,
 }
 
-/// What a user has shown, and what follows from it.
+/// A verified second factor and its effects on the login.
 struct VerifiedFactor<'a> {
     factor: Factor,
-    /// Remembers the browser.
+    /// Set if the browser is to be trusted.
     remember: Option<&'a MfaManager>,
     earlier: Option<PreviousSession>,
     interstitial: Option<Interstitial>,
-    /// When the pass for a day ends that stood for the factor.
+    /// Set if a bypass code was used in place of the factor.
     bypass_expiry: Option<u64>,
 }
 
@@ -64,21 +65,21 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Accepts the form.
     pub(super) async fn accept_mfa_form(&self, request: &LoginRequest, form: MfaForm) -> Response {
         let (browser, mut pending) = match self.take_mfa_attempt(&form.attempt).await {
             Ok(Some(attempt)) => attempt,
             Ok(None) => return self.handle_missing_attempt(request).await,
             Err(error) => return self.render_ticket_error(error),
         };
-        // An earlier way to Duo has ended with its ticket.
+        // Any earlier Duo state became invalid when its ticket was consumed.
         pending.duo = None;
         let earlier = self.step_up_session(request, &pending).await;
         if pending.is_step_up && earlier.is_none() {
             return self.render_login_form(request, None, "");
         }
         if pending.is_sealed && self.has_completed_mfa(request, &pending).await {
-            // A ticket would have been taken. Somebody has pressed the button again.
+            // A repeated submission. Unlike a ticket, a sealed attempt is not consumed by the first
+            // one.
             let reused = self
                 .reuse_concurrent_session(request, pending.user.name.as_str())
                 .await;
@@ -100,7 +101,7 @@ impl RequestContext<'_> {
             };
             return Box::pin(self.redirect_to_duo(login)).await;
         }
-        // Before the answer registers a factor, or uses up a recovery code.
+        // Recheck before enrolling a factor or consuming a recovery code.
         let (user, start) = (pending.user.clone(), self.login_start(&pending));
         if let Err(denial) =
             recheck_account(self, &user, &pending.handler, start, earlier.is_some()).await
@@ -116,7 +117,7 @@ impl RequestContext<'_> {
                 let bypass_expiry = result.bypass_code_expiry();
                 let verified = VerifiedFactor {
                     factor,
-                    // *Security*: the browser would be let in after the pass has ended.
+                    // *Security*: a trusted browser would outlast the bypass code.
                     remember: (form.remember && bypass_expiry.is_none()).then_some(&factors),
                     earlier,
                     interstitial: self.recovery_code_notice(request, &factors, &record, &form),
@@ -138,7 +139,7 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// Says why an answer is refused, and asks again.
+    /// Audits a rejected factor and prompts again.
     async fn reject_factor(
         &self,
         request: &LoginRequest,
@@ -164,7 +165,7 @@ impl RequestContext<'_> {
             message,
             details,
         );
-        // The others say nothing about the code.
+        // The other results do not mean that the code was incorrect.
         if matches!(
             result,
             CodeVerification::Wrong | CodeVerification::ClockOff(_)
@@ -182,7 +183,8 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// Whether the browser has a session of this person that needs no factor any more.
+    /// Returns whether the browser already has a session of this user that meets the MFA
+    /// requirement.
     pub(super) async fn has_completed_mfa(
         &self,
         request: &LoginRequest,
@@ -203,7 +205,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Answers a browser without an attempt. It may have sent the same twice, or the user has signed in in another window.
+    /// Handles a form whose attempt is gone. It may have been submitted twice, or the user has
+    /// logged in from another window.
     pub(super) async fn handle_missing_attempt(&self, request: &LoginRequest) -> Response {
         let failure = match self.headers.contains_key(http::header::COOKIE) {
             true => LoginFailure::Expired,
@@ -213,7 +216,8 @@ impl RequestContext<'_> {
         reused.unwrap_or_else(|| self.render_login_form(request, Some(failure), ""))
     }
 
-    /// The session to which an attempt adds a factor, if it is there and still good enough.
+    /// Returns the authentication that a step-up continues, if its session still exists and the
+    /// service accepts it.
     pub(super) async fn step_up_session(
         &self,
         request: &LoginRequest,
@@ -239,9 +243,9 @@ impl RequestContext<'_> {
     ) -> CodeVerification {
         let expects_enrollment_code = pending.setup.is_none() && record.enrollment_code.is_some();
         let kind = kinds::for_factor(factor);
-        // A recovery code would be used up for nothing.
+        // Avoid wasting a recovery code where it would not be accepted.
         let is_accepted = pending.accepts(factor) || expects_enrollment_code;
-        // *Security*: nothing would keep somebody from sending this answer again.
+        // *Security*: with a sealed attempt, a response that is not single-use could be replayed.
         if !is_accepted || (pending.is_sealed && !kind.is_single_use()) {
             return CodeVerification::Wrong;
         }
@@ -278,7 +282,8 @@ impl RequestContext<'_> {
         outcome.verification
     }
 
-    /// What to say to somebody who has just used up a recovery code, unless the browser goes to the right page anyway.
+    /// Returns the notice to display after a recovery code was used, unless the user is going to
+    /// the account page anyway.
     fn recovery_code_notice(
         &self,
         request: &LoginRequest,
@@ -297,7 +302,8 @@ impl RequestContext<'_> {
         ))
     }
 
-    /// The person of an attempt that is over; `None` if the source of their password is gone.
+    /// Restores the login from an attempt. Returns `None` if its authentication handler no longer
+    /// exists.
     pub(super) fn login_from_attempt(
         &self,
         pending: &PendingMfa,
@@ -321,7 +327,7 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Goes on with both factors.
+    /// Completes the login after both factors.
     async fn complete_mfa(
         &self,
         request: &LoginRequest,
@@ -351,7 +357,7 @@ impl RequestContext<'_> {
         (auth.interstitial, auth.is_account_checked) = (verified.interstitial, true);
         let mut response = self.complete_login(request, auth).await;
         if pending.setup.is_some() {
-            // The next set-up has another secret.
+            // Remove the cookie, so that the next enrollment gets a different secret.
             set_cookie(&mut response, attempt_cookie(""));
         }
         if let Some(factors) = verified.remember {

@@ -1,4 +1,5 @@
-//! `GET /login`: asks for credentials, or goes on to the application if the browser has a session.
+//! Handles `GET /login`: prompts for credentials, or continues to the service if the browser has a
+//! session.
 
 pub mod accept;
 pub(super) mod attempt;
@@ -44,33 +45,32 @@ use castor_web::proof;
 use upstream::MethodSelection;
 use warn::ConsentResponse;
 
-/// Parameter of the address to which a browser is sent together with the cookie of its session.
+/// Marks a redirect that also sets the session cookie.
 const SIGNED_IN_PARAMETER: &str = "signed_in";
 
-/// The checked parameters of a login request.
+/// The validated parameters of a login request.
 #[derive(Debug, Clone, Default)]
 pub struct LoginRequest {
-    /// The parameters as received, for the sealed state and the address of the form.
+    /// The parameters as received, for the sealed state and the form action.
     flow: FlowState,
     gateway: bool,
     target: Option<LoginTarget>,
-    /// Whether the browser got the cookie of a session a moment ago.
+    /// Whether the session cookie was set by the previous response.
     expects_cookie: bool,
     selection: MethodSelection,
-    /// The person of a session who is asked to sign in again.
+    /// The user of an existing session who has to authenticate again.
     user: Option<UserName>,
     /// The interrupt of the login hook from which the browser returns.
     interrupt: Option<String>,
 }
 
 impl LoginRequest {
-    /// The application that the user wants to use.
     fn service_address(&self) -> Option<&str> {
         self.target.as_ref().map(|target| target.address.as_str())
     }
 }
 
-/// Answers `GET /login`.
+/// Handles `GET /login`.
 pub async fn handle_get(http: HttpRequest) -> Response {
     if let Some(provider) = upstream::provider_from_query(&http) {
         return Box::pin(upstream::handle_callback(http, &provider, false)).await;
@@ -122,7 +122,7 @@ fn parse_login_query(
     })
 }
 
-/// The service in a query or form, and whether it came as `TARGET`, the name in SAML 1.1.
+/// Returns the service in a query or form, and whether it was given as `TARGET`, as in SAML 1.1.
 fn service_parameter(form: &Form) -> Result<(Option<String>, bool), FormError> {
     if let Some(service) = form.single("service")? {
         return Ok((Some(service.to_owned()), false));
@@ -132,7 +132,8 @@ fn service_parameter(form: &Form) -> Result<(Option<String>, bool), FormError> {
 }
 
 impl RequestContext<'_> {
-    /// Finds the application. `gateway` needs an application, and `renew` overrides it.
+    /// Finds the requested service. `gateway` applies only with a service, and `renew` overrides
+    /// it.
     pub fn resolve_login_request(
         &self,
         mut flow: FlowState,
@@ -165,7 +166,7 @@ impl RequestContext<'_> {
     pub fn refuse_login(&self, refusal: &LoginRefusal) -> Response {
         match refusal {
             LoginRefusal::Malformed(cause) => {
-                // The log does not get the value, because it can be anything.
+                // The value is untrusted, so it is not logged.
                 let message = format!("malformed request: {cause}");
                 let cause = RefusalDetails::new(RefusalReason::MalformedRequest, None);
                 self.audit_refusal(
@@ -186,8 +187,9 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Looks up the session of a cookie. `None` without a cookie, and for a live session that is bound to another
-    /// address or browser: its cookie can still log out, and works again where it was set.
+    /// Looks up the session of a cookie. Returns `None` without a cookie, and for a live session
+    /// that is pinned to another address or browser. Such a cookie is kept: it can still log out,
+    /// and works again where it was set.
     async fn find_session(&self, cookie: &SessionCookie) -> Option<SessionLookup> {
         let tickets = &self.sso.tickets;
         match cookie {
@@ -202,7 +204,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The live session of the browser's cookie.
+    /// Returns the live session of the browser's cookie.
     async fn live_session(&self) -> Option<Session> {
         match self.find_session(&self.read_session_cookie()).await? {
             SessionLookup::Live(session) => Some(*session),
@@ -213,7 +215,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Answers with the session of the browser's cookie, if it has one.
+    /// Handles a login request, using the session in the browser's cookie if there is one.
     #[boxed]
     pub async fn login_with_cookie(
         &self,
@@ -238,7 +240,7 @@ impl RequestContext<'_> {
             Some(SessionLookup::Idle(_) | SessionLookup::NotFound | SessionLookup::Undecided)
             | None => (None, false),
         };
-        // Only people with a session see the pages that lead on.
+        // The confirmation pages are displayed only to users with a session.
         let had_session = request.expects_cookie || matches!(consent, ConsentResponse::Given(_));
         let expects_cookie = had_session && !request.gateway;
         let mut response = match found {
@@ -316,8 +318,8 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Goes on with a session that was started in another window, if it belongs to the same user and satisfies the
-    /// application.
+    /// Continues with a session that was started in another window, if it belongs to the same user
+    /// and the service accepts it.
     async fn reuse_concurrent_session(
         &self,
         request: &LoginRequest,
@@ -341,7 +343,7 @@ impl RequestContext<'_> {
         )
     }
 
-    /// Asks somebody whose session is not enough.
+    /// Prompts for credentials although the user has a session.
     #[boxed]
     async fn reauthenticate(&self, request: &LoginRequest, session: &Session) -> Response {
         let user_request = LoginRequest {
@@ -356,12 +358,13 @@ impl RequestContext<'_> {
             Some(target) if request.gateway => target
                 .responder
                 .send_without_ticket(self, NoTicketReason::InteractionRequired),
-            // Boxed, so that requests with a session do not carry it.
+            // Boxed to keep the future small for requests with a session.
             _ => Box::pin(self.prompt_for_login(request)).await,
         }
     }
 
-    /// What people read about an application. The definition of a federation cannot say that of each service.
+    /// Returns the service details to display. A federation has one definition for all its SPs, so
+    /// their details come from the protocol.
     fn target_info(&self, target: &LoginTarget) -> ServiceInfo {
         let is_federation = target.service.release.depends_on_sp();
         let recipient = is_federation.then(|| target.responder.recipient(self));
@@ -370,7 +373,6 @@ impl RequestContext<'_> {
             .map_or_else(|| service_info(&target.service), |(service, _)| service)
     }
 
-    /// The login form.
     fn render_login_form(
         &self,
         request: &LoginRequest,
@@ -395,7 +397,7 @@ impl RequestContext<'_> {
             entered => entered,
         };
         let providers = self.provider_links(request);
-        // Whoever has got as far as a failure has found the password form.
+        // After a failed attempt, keep displaying the password form that the user has just used.
         let used_password = failure.is_some_and(|failure| failure != LoginFailure::Cookies)
             && request.accepts_login_method(None);
         let page = LoginPage {
@@ -436,7 +438,7 @@ impl RequestContext<'_> {
         notice.active_texts(self.sso.tickets.date_now())
     }
 
-    /// The page on which the institution helps with this state of an account.
+    /// Returns the institution's help page for an account state.
     fn help_link(&self, failure: Option<LoginFailure>) -> Option<String> {
         let help = &self.sso.config.load().web.help;
         let link = match failure? {
@@ -455,7 +457,7 @@ impl RequestContext<'_> {
         link.as_ref().map(|link| link.0.clone())
     }
 
-    /// The cookie that proves that a form is Castor's own, for a browser that may need it.
+    /// Returns the cookie that proves the origin of the form, if the browser may need it.
     fn origin_proof_cookie(
         &self,
         execution: &str,
@@ -465,7 +467,7 @@ impl RequestContext<'_> {
         proof::may_need_cookie(self.headers, was_refused).then(|| proof::cookie(execution))?
     }
 
-    /// The address to which a form is sent.
+    /// Returns the URL to which the form is posted.
     fn form_action(&self, flow: &FlowState) -> String {
         let action = relative_form_action(flow, self.client);
         if self.client.is_path_rewritten {
@@ -475,14 +477,14 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The sealed state of a form, for its hidden field `execution`.
+    /// Seals the flow state for the hidden field `execution`.
     fn seal_flow(&self, flow: &FlowState) -> Option<String> {
         let tickets = &self.sso.tickets;
         flow.seal(&tickets.keyring(), self.sso.nonce(), tickets.now())
             .ok()
     }
 
-    /// The cookie of a session; `fields` are the additional fields of the previous cookie.
+    /// Builds the session cookie. `fields` are the additional fields of the previous cookie.
     fn session_cookie(
         &self,
         session: &Session,
@@ -502,16 +504,16 @@ impl RequestContext<'_> {
         )
     }
 
-    /// How long the browser keeps the cookies of a session, in seconds. `None` means until the browser closes, unless
-    /// the session is a remembered one.
+    /// Returns the cookie lifetime of a remember-me session, in seconds. Other cookies last until
+    /// the browser closes.
     fn cookie_max_age(&self, session: &Session) -> Option<u64> {
         let remaining = session.hard_expiry.saturating_sub(self.sso.tickets.now()) / 1000;
         session.tgt.remember_me.then_some(remaining)
     }
 }
 
-/// The address of the form: `login` with the original parameters. After a reload, or if the form has become too old,
-/// Castor still knows the application and the language.
+/// Returns `login` with the original parameters, so that the service and the language survive a
+/// reload or an expired form.
 fn relative_form_action(flow: &FlowState, client: &ClientInfo) -> String {
     let mut query = Vec::new();
     if let Some(service) = &flow.service {
@@ -537,10 +539,10 @@ fn relative_form_action(flow: &FlowState, client: &ClientInfo) -> String {
     }
 }
 
-/// What people see about an application.
+/// Returns the details of a service that pages display.
 pub fn service_info(service: &RegisteredService) -> ServiceInfo {
     let logo = service.logo.as_ref().filter(|logo| {
-        // A picture must come over HTTPS or from Castor itself.
+        // An image must be loaded over HTTPS or from Castor itself.
         logo.starts_with("https://") || logo.starts_with('/')
     });
     ServiceInfo {

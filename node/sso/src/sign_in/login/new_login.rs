@@ -1,8 +1,9 @@
-//! A page between a sign-in and the application, such as "your password expires soon", does not make the sign-in older: the
-//! ticket after it is still one of a new sign-in, as applications with `renew` want it. The question what an application may learn
-//! also comes before applications that take no other session.
+//! Keeps a login fresh across an intermediate page, such as a password expiry warning or the
+//! consent page. The ticket after the page is still marked as from a new login, which services that
+//! use `renew` or refuse SSO require.
 //!
-//! While somebody reads, a cookie says which session began for which application. It is good once, and for some minutes.
+//! While the page is displayed, a cookie records which session was created for which service. It is
+//! used once and expires after a few minutes.
 
 use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
@@ -24,7 +25,7 @@ fn cookie(value: &str, seconds: u64) -> Option<HeaderValue> {
     HeaderValue::try_from(cookie).ok()
 }
 
-/// The session and the application, in a length that does not depend on them.
+/// Hashes the session and the service to a fixed length.
 fn binding(session: &Session, target: &LoginTarget) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&session.key().0);
@@ -33,7 +34,7 @@ fn binding(session: &Session, target: &LoginTarget) -> [u8; 32] {
 }
 
 impl RequestContext<'_> {
-    /// Notes that a session has just begun for an application that the browser has yet to reach.
+    /// Returns the cookie that marks a session as just created for a service.
     pub(super) fn new_login_cookie(
         &self,
         session: &Session,
@@ -47,7 +48,8 @@ impl RequestContext<'_> {
         cookie(&sealed.to_text(), MAX_LOGIN_AGE_MS / 1000)
     }
 
-    /// Whether a session began a moment ago for this application, and there was only such a page since.
+    /// Returns whether the session was just created for this service, with only an intermediate
+    /// page since.
     pub(super) fn is_new_login(&self, session: &Session, target: &LoginTarget) -> bool {
         let tickets = &self.sso.tickets;
         let is_valid = |value: &str| {
@@ -64,14 +66,14 @@ impl RequestContext<'_> {
         values.any(|value| is_valid(value).unwrap_or_default())
     }
 
-    /// The same for the session of this browser.
+    /// Like `is_new_login`, for the session in the browser's cookie.
     pub(super) async fn has_new_login(&self, target: Option<&LoginTarget>) -> bool {
         let session = self.live_session().await;
         let mut pair = session.iter().zip(target);
         pair.any(|(session, target)| self.is_new_login(session, target))
     }
 
-    /// Removes the note once the application has its ticket.
+    /// Removes the cookie once the service has its ticket.
     pub(super) fn clear_new_login_cookie(&self) -> Option<HeaderValue> {
         let mut values = cookies::values(self.headers, COOKIE);
         values.next().and_then(|_| cookie("", 0))

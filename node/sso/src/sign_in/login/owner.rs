@@ -1,5 +1,7 @@
-//! Whose second factors are under the name of somebody who signs in. After a marriage they are under the old name, and who gets
-//! a name that somebody had before must not get their factors, nor set up new ones as if there were none.
+//! Checks at login that the MFA record under the user's name belongs to them.
+//!
+//! A renamed user's factors are still under the old name. A user who is given a previously used
+//! name must neither inherit its factors nor enroll new ones as if there were none.
 
 use axum::response::Response;
 
@@ -17,7 +19,6 @@ use castor_web::pages::{ErrorPageKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
 
 impl RequestContext<'_> {
-    /// Whether the factors under the name of somebody are theirs.
     #[boxed]
     pub(in crate::sign_in) async fn mfa_ownership(
         &self,
@@ -34,7 +35,7 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// Whether the factors under a user's name may be those of a user whose name differs in case.
+    /// Returns whether the record may belong to a user whose name differs only in case.
     pub(in crate::sign_in) fn may_share_record(&self, user: &User) -> bool {
         let record = self
             .sso
@@ -44,8 +45,8 @@ impl RequestContext<'_> {
         record.is_some_and(|record| record.may_have_name_conflict(&user.name))
     }
 
-    /// Whether Castor has to find out whose factors somebody has before one of its own sites lets them in. An older node may have
-    /// begun the session, and it goes by the name.
+    /// Returns whether the target is one of Castor's own sites and the ownership of the record
+    /// blocks access. The session may come from an older node, which matches records by name only.
     pub(super) async fn is_ownership_unresolved(
         &self,
         target: Option<&LoginTarget>,
@@ -62,8 +63,9 @@ impl RequestContext<'_> {
         self.is_site_blocked(&site.service, ownership)
     }
 
-    /// Whether one of Castor's own sites stays closed to somebody whose factors are not the ones under their name. While nobody can
-    /// say that, only the account does, where people set up factors: operators may need the console just then.
+    /// Returns whether the ownership blocks access to one of Castor's own sites. Unknown ownership
+    /// blocks only the account page, where factors are enrolled, because operators may need the
+    /// console during an outage.
     fn is_site_blocked(&self, site: &RegisteredService, ownership: RecordOwnership) -> bool {
         let account_path = format!("{}{ACCOUNT}", self.sso.prefix());
         let mut redirect_url = site.redirect_url.iter();
@@ -76,15 +78,15 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether the factors under the name of a session are those of its person.
+    /// Returns whether the record under the session's user name belongs to its account.
     #[boxed]
     pub async fn owns_mfa_record(&self, session: &Session) -> bool {
         let tgt = &session.tgt;
         self.mfa_ownership(&tgt.principal, &tgt.handler).await == RecordOwnership::Own
     }
 
-    /// The factors of which somebody lacks one. Who has none of their own, as far as Castor knows, meets the demands that everybody
-    /// meets, and only Castor's own sites stay closed.
+    /// Returns the factors of which the user still has to verify one. A user who does not own the
+    /// record is subject only to the general requirements, except at Castor's own sites.
     pub(super) fn required_factors(
         &self,
         service: Option<&RegisteredService>,
@@ -106,7 +108,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Refuses somebody whose factors are unknown, where one is needed.
+    /// Refuses a login that needs MFA unless the user owns the record.
     pub(super) fn require_ownership(
         &self,
         request: &LoginRequest,
@@ -126,9 +128,11 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Notes in the background whose factors these are, now that the person has shown or registered one.
+    /// Binds the record to the user's account id in the background, after a factor was verified or
+    /// enrolled.
     pub fn bind_mfa_owner(&self, factors: &MfaManager, user: &User) {
-        // After an upgrade all people are bound at their first sign-in. Whoever finds no turn is bound at a later one.
+        // After an upgrade, every user needs binding at their first login. Without a permit, it
+        // waits for a later login.
         let Some(permit) = factors.try_acquire_binding_permit() else {
             return;
         };

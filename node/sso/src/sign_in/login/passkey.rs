@@ -1,7 +1,8 @@
-//! Signs somebody in with a passkey, which counts as password and second factor.
+//! Login with a passkey, which replaces both the password and the second factor.
 //!
-//! No node keeps anything for a page: its challenge follows from its sealed state and its date. An answer uses the challenge up in
-//! the whole cluster. Nothing asks the other nodes or a directory before the signature is verified.
+//! Nothing is stored for a login page: its challenge is derived from its sealed state and the time.
+//! An assertion consumes the challenge in the whole cluster. Other nodes and the directory are
+//! contacted only after the signature is verified.
 
 use axum::response::Response;
 use castor_factors::webauthn::{Challenge, CredentialUse, VerifiedCredential, WebauthnAssertion};
@@ -25,29 +26,29 @@ use castor_user::{FactorProof, LoginMethod, User, UserName};
 use castor_web::cookies;
 use castor_web::pages::{LoginFailure, PasskeyFailure, PasskeyPrompt};
 
-/// What nodes tell each other that know passkeys.
+/// The feature that a node advertises if it supports passkeys.
 pub(in crate::sign_in) const PASSKEYS_FEATURE: &str = "passkeys";
-/// How far the clock of the node that made a page may be ahead.
+/// How far the clock of the node that rendered the page may be ahead.
 const MAX_CLOCK_SKEW_MS: u64 = 60_000;
-/// The cookie of a browser that was offered a passkey, which lasts until the next offer.
+/// Suppresses further passkey offers in this browser until it expires.
 const OFFERED_COOKIE_NAME: &str = "__Host-CASOFFERED";
 const OFFERED_COOKIE: HeaderValue = HeaderValue::from_static(
     "__Host-CASOFFERED=true; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=2592000",
 );
 
-/// The fields of a form that a passkey has answered.
+/// The form fields of a passkey login.
 pub(super) struct PasskeyForm {
-    /// The page's [`ChallengeParams`], a dot, and what the browser got from the key.
+    /// The page's [`Issued`], a dot, and the WebAuthn response.
     pub(super) text: String,
     pub(super) execution: String,
 }
 
-/// Why a passkey signs nobody in.
+/// The reason why a passkey login failed.
 struct PasskeyDenial {
     failure: LoginFailure,
     reason: RefusalReason,
     message: String,
-    /// Known only after a good signature.
+    /// Known only after the signature is verified.
     user: Option<String>,
 }
 
@@ -61,7 +62,8 @@ impl PasskeyDenial {
         }
     }
 
-    /// One text for a key that is unknown, removed, or of somebody who is gone.
+    /// Displays the same error for a key that is unknown, was removed, or belongs to a deleted
+    /// account.
     fn unknown(message: &str) -> Self {
         Self::new(
             LoginFailure::Passkey(PasskeyFailure::Unknown),
@@ -88,14 +90,16 @@ impl PasskeyDenial {
 }
 
 impl RequestContext<'_> {
-    /// Whether anybody can use a passkey. An older node would forget which keys are some.
+    /// Requires support on all nodes, because an older node would drop the passkey flag from
+    /// records.
     fn passkeys_enabled(&self) -> bool {
         self.sso.config.load().passkeys.is_enabled()
             && self.sso.factors.is_some()
             && self.sso.tickets.all_support_format(PASSKEYS_FEATURE)
     }
 
-    /// Whether this person may sign in with a passkey. Somebody without an account here signs in at their provider.
+    /// Returns whether the user may log in with a passkey. Users without a local account have to
+    /// use their external IdP.
     pub fn allows_passkey(&self, user: &User) -> bool {
         let has_account = user
             .login
@@ -106,7 +110,7 @@ impl RequestContext<'_> {
             && is_listed_or_wildcard(&self.sso.config.load().passkeys.allowed, user).is_certain()
     }
 
-    /// Whether the request comes from a computer that many people use.
+    /// Returns whether the request comes from a network of shared computers.
     pub fn is_on_shared_computer(&self) -> bool {
         self.is_from_network(&self.sso.config.load().passkeys.shared_networks)
     }
@@ -118,7 +122,7 @@ impl RequestContext<'_> {
             && services.all(|service| !service.handlers.requires_password)
     }
 
-    /// What the login page needs to ask for a passkey.
+    /// Returns the template values for the passkey prompt on the login page.
     pub(super) fn passkey_view(
         &self,
         request: &LoginRequest,
@@ -128,7 +132,8 @@ impl RequestContext<'_> {
         if !self.accepts_passkey(request) || request.selection == MethodSelection::WithPassword {
             return None;
         }
-        // Somebody who signs in again is asked for their own keys. Another person uses the password.
+        // A reauthentication offers only the current user's passkeys. Any other user has to enter a
+        // password.
         let mut credentials = Vec::new();
         if let Some((user, factors)) = request.user.as_ref().zip(self.sso.factors.as_ref()) {
             let keys = factors.load_record(user).ok()?.keys.into_iter();
@@ -148,7 +153,7 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Accepts the form.
+    /// Handles the form of a passkey login.
     pub(super) async fn accept_passkey(
         &self,
         request: &LoginRequest,
@@ -214,7 +219,7 @@ impl RequestContext<'_> {
             parsed.ok_or_else(|| PasskeyDenial::unknown("the WebAuthn response cannot be read"))?;
         let issued_at = params.issued_at;
         let expiry = issued_at.saturating_add(MAX_VALUE_LIFETIME_MS);
-        // The sender chooses the date. A later one would keep its claim in memory for longer.
+        // The client controls the time. A future one would keep the claim in memory for longer.
         let now = self.sso.tickets.date_now();
         if now >= expiry || issued_at > now + MAX_CLOCK_SKEW_MS {
             return Err(PasskeyDenial::new(
@@ -249,7 +254,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Uses up the challenge. Returns the user's record as the quorum has it, and whether this node did without the quorum.
+    /// Consumes the challenge. Returns the user's record as read from the quorum, and whether this
+    /// node had to do without one.
     async fn consume_challenge(
         &self,
         factors: &MfaManager,
@@ -295,7 +301,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The record whose key has made this answer. Failures count for the address, and never for a name: nothing can be guessed.
+    /// Verifies the assertion and returns the record with its key. Failures are throttled by
+    /// address and never by user name, because there is nothing to guess.
     async fn verify_passkey_assertion(
         &self,
         factors: &MfaManager,
@@ -316,7 +323,7 @@ impl RequestContext<'_> {
         })?;
         let record = match assertion.user_handle() {
             Some(handle) => factors.find_by_user_handle(handle).await,
-            // A key that the page has named need not say whose it is.
+            // A credential that the page listed may omit its user handle.
             None => match self.live_session().await {
                 Some(session) => factors.load_record(&session.tgt.principal.name).map(Some),
                 None => Ok(None),
@@ -340,7 +347,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The person who has registered this key, if they may sign in with it now.
+    /// Returns the account that owns the key, if it may currently log in with it.
     async fn check_passkey_owner(
         &self,
         factors: &MfaManager,
@@ -398,14 +405,15 @@ impl RequestContext<'_> {
             let user_name = Some(account.principal.name.as_str());
             self.audit(AuditAction::SecurityKeyCopied, user_name, message);
         }
-        // The record of somebody with a new name is about to move.
+        // The record of a renamed user is about to move.
         if !is_renamed {
             factors.record_passkey_use(record, proof);
         }
         Ok(account)
     }
 
-    /// The help desk resets the name that somebody has now. That ends the record under their last name, too.
+    /// Checks that a renamed user's old record still applies. A reset under the new name also
+    /// invalidates it.
     async fn check_not_superseded(
         factors: &MfaManager,
         old: &MfaRecord,
@@ -451,9 +459,9 @@ impl RequestContext<'_> {
         self.continue_after_first_factor(request, auth).await
     }
 
-    /// Whether somebody who has just typed their password is offered a passkey.
+    /// Returns whether to offer passkey enrollment after a password login.
     pub(super) fn offers_passkey(&self, request: &LoginRequest, user: &User) -> bool {
-        // A script could not answer.
+        // A script could not respond to the offer.
         let accept = self.headers.get(http::header::ACCEPT);
         let wants_html = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
         let can_enroll = |record: MfaRecord| {
@@ -478,7 +486,6 @@ impl RequestContext<'_> {
                 .is_some_and(|factors| factors.load_record(&user.name).is_ok_and(can_enroll))
     }
 
-    /// The cookie that goes with the offer.
     pub(super) fn passkey_offer_cookie() -> Option<HeaderValue> {
         Some(OFFERED_COOKIE)
     }

@@ -1,7 +1,7 @@
-//! Lets people choose a new password, also when theirs has expired.
+//! Lets users change their password, including an expired one.
 //!
-//! The server keeps no state between the pages. The user types the old password again with the new one, so any node can
-//! accept the form.
+//! The server keeps no state between the pages. The user enters the old password again with the new
+//! one, so any node can accept the form.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -25,12 +25,12 @@ use castor_web::pages::{
 pub(super) struct NewPasswordForm {
     pub(super) new: Zeroizing<String>,
     pub(super) confirmation: Zeroizing<String>,
-    /// The sealed state, which has the age of the form.
+    /// The sealed state, which includes the time at which the form was rendered.
     pub(super) execution: String,
 }
 
 impl RequestContext<'_> {
-    /// The form for a new password. It says why one is needed and why the last one was refused.
+    /// Renders the form, with the reason for the change and the error from the last submission.
     pub(super) fn render_password_form(
         &self,
         request: &LoginRequest,
@@ -67,7 +67,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Shows the form for a new password to a signed-in user who asked for it.
+    /// Displays the form to a logged-in user who requested it.
     pub(super) async fn start_password_change(&self, request: &LoginRequest) -> Response {
         let session = self.live_session().await;
         match session {
@@ -83,7 +83,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Accepts the form. A successful change also signs in.
+    /// Handles the form. A successful change also logs the user in.
     pub(super) async fn accept_password_change(
         &self,
         request: &LoginRequest,
@@ -97,7 +97,7 @@ impl RequestContext<'_> {
             return retry(NewPasswordFailure::Mismatch);
         }
         if self.is_form_revoked(username, &form.execution) {
-            // *Security*: only a user with the right password finds out about the revocation.
+            // *Security*: the revocation is revealed only after a correct password.
             return match self
                 .verify_credentials(username, old, request.service_address())
                 .await
@@ -144,7 +144,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Ends what the old password has begun, and logs in with the new one.
+    /// Revokes pending logins and trusted browsers, and logs in with the new password.
     async fn log_in_after_change(
         &self,
         request: &LoginRequest,
@@ -202,7 +202,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether the user's pending logins were revoked after the form was shown.
+    /// Returns whether the user's pending logins were revoked after the form was rendered.
     fn is_form_revoked(&self, username: &str, execution: &str) -> bool {
         let replica = &self.sso.replica;
         let revoked_at = find_revocation(

@@ -1,4 +1,5 @@
-//! Browsers in which a second factor was shown, and is not asked for again for a while.
+//! Trusted browsers, which skip the MFA prompt for a while after a second factor was verified in
+//! them.
 
 use http::HeaderValue;
 
@@ -10,11 +11,11 @@ use castor_user::UserName;
 use castor_util::formatting::to_hex;
 use castor_web::cookies;
 
-/// The cookie of a browser that is remembered.
 const BROWSER_COOKIE: &str = "__Host-CASBROWSER";
 
 impl RequestContext<'_> {
-    /// The factor that was shown in this browser before, if it still counts.
+    /// Returns the factor that was verified in this browser, if the browser is trusted and the
+    /// factor is among `required`.
     pub(super) fn trusted_browser_factor(
         &self,
         record: &MfaRecord,
@@ -25,7 +26,8 @@ impl RequestContext<'_> {
         is_accepted.then(|| browser.factor.clone())
     }
 
-    /// What is remembered of this browser. A shorter `factors.remember` also ends what was remembered before.
+    /// Returns this browser's entry in the record. Shortening `factors.remember` also affects
+    /// existing entries.
     pub fn trusted_browser<'r>(&self, record: &'r MfaRecord) -> Option<&'r TrustedBrowser> {
         let now = self.sso.tickets.date_now();
         let mut values = cookies::values(self.headers, BROWSER_COOKIE);
@@ -34,7 +36,7 @@ impl RequestContext<'_> {
         (now < browser.since.saturating_add(lifetime_ms)).then_some(browser)
     }
 
-    /// Remembers this browser. Returns its cookie.
+    /// Records this browser as trusted and returns its cookie.
     pub(super) async fn trust_browser(
         &self,
         factors: &MfaManager,

@@ -1,13 +1,14 @@
-//! Asks before going on to an application: people who chose this (`warn`), and those who have to allow what it learns, or
-//! to be told of it.
+//! Prompts before continuing to a service: for confirmation (`warn`), for consent, or with an
+//! attribute release notice.
 //!
-//! Any node knows whether to ask: the choice is in a cookie, and the cluster keeps what people allow. The page has a form that sends
-//! `_eventId=proceed`, and one for consent also `refuse`. They are accepted only if they come from Castor's own page, the sealed state
-//! is recent, and it names the same application. Consent counts only for what the page has shown. Otherwise the page is shown again,
-//! and no ticket is granted. Nobody is asked twice in a row.
+//! Any node can decide whether to prompt, because the `warn` choice is in a cookie and consents are
+//! replicated. The form sends `_eventId=proceed`, or `refuse` on the consent page. It is accepted
+//! only if it comes from Castor's own page, its sealed state is recent, and it names the same
+//! service. Consent covers only what the page displayed. Otherwise the page is displayed again and
+//! no ticket is issued. A user never gets two prompts in a row.
 //!
-//! With `gateway` the application expects that no page is shown, and the person expects to be asked. The browser then goes on
-//! without a ticket, which satisfies both.
+//! With `gateway`, the service expects no page while the user expects a prompt. The browser then
+//! returns without a ticket, which satisfies both.
 
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
@@ -26,27 +27,27 @@ use castor_web::flow::FlowState;
 use castor_web::headers::CspOptions;
 use castor_web::pages::{ConsentPage, ErrorPageKind, LoginFailure, Page, WarnPage};
 
-/// Whether the user has agreed to go on to an application.
+/// The user's response to a confirmation or consent page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsentResponse {
-    /// The user has not been asked yet.
+    /// No page has been displayed yet.
     NotPrompted,
-    /// The user agreed on Castor's page, which showed what has this digest, if anything.
+    /// The user confirmed. A consent page includes the digest of what it displayed.
     Given(Option<u64>),
-    /// The answer cannot be accepted; ask again with this status.
+    /// The form was not accepted. The page is displayed again with this status.
     Invalid(StatusCode),
 }
 
-/// What to ask before going on.
+/// A page that the user has to confirm before continuing to the service.
 enum ConfirmationPrompt {
-    /// Whether to go on at all, because the user wants to be asked.
+    /// Asks whether to continue at all.
     Warn,
-    /// Whether the application may learn this. A notice has only one answer.
+    /// Asks for consent to an attribute release, or displays a notice about it.
     Release(ConsentRequest),
 }
 
 impl RequestContext<'_> {
-    /// Goes on to the application with an existing session, or asks first.
+    /// Issues a ticket from an existing session, unless the user has to confirm first.
     pub(super) async fn confirm_or_grant(
         &self,
         request: &LoginRequest,
@@ -60,7 +61,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// If access is refused anyway, there is no need to ask.
+    /// Returns the prompt to display, if any. There is none if access will be denied anyway.
     async fn required_prompt(
         &self,
         target: &LoginTarget,
@@ -69,7 +70,7 @@ impl RequestContext<'_> {
     ) -> Option<ConfirmationPrompt> {
         let tgt = &session.tgt;
         let service = &target.service;
-        // Also if this account is refused: another one may not be.
+        // Offer the choice even if this account is denied, because another one may have access.
         if matches!(consent, ConsentResponse::NotPrompted)
             && target.responder.flow_for_other_account(self).is_some()
         {
@@ -100,8 +101,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Takes somebody who has just typed the password to the page that asks. The browser fetches it, so that a reload does not
-    /// send the password again.
+    /// Redirects to the prompt after a password login, so that reloading it does not resubmit the
+    /// password.
     pub(super) fn redirect_to_prompt(
         &self,
         request: &LoginRequest,
@@ -112,7 +113,7 @@ impl RequestContext<'_> {
         self.redirect(&format!("{url}&{SIGNED_IN_PARAMETER}=true"))
     }
 
-    /// The login page for these parameters.
+    /// Returns the URL of the login page with these parameters.
     pub fn login_url(&self, flow: &FlowState) -> String {
         format!(
             "{}/{}",
@@ -121,7 +122,7 @@ impl RequestContext<'_> {
         )
     }
 
-    /// The page that asks; with `gateway` a redirect without a ticket.
+    /// Renders the prompt. With `gateway`, redirects without a ticket instead.
     fn render_prompt(
         &self,
         request: &LoginRequest,
@@ -187,7 +188,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Accepts the form of the page. `shown` is what it says about itself.
+    /// Handles the confirmation form. `digest` identifies what the page displayed.
     pub(super) async fn accept_confirmation(
         &self,
         request: &LoginRequest,
@@ -205,7 +206,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Goes back to an application that the person does not allow to learn anything.
+    /// Returns to the service without a ticket after the user has declined.
     pub(super) async fn decline_consent(
         &self,
         request: &LoginRequest,
@@ -238,7 +239,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The cookie with the choice after a sign-in. It lasts as long as the cookie of the session, or is removed.
+    /// Sets or removes the `warn` cookie after a login. It lasts as long as the session cookie.
     pub(super) fn warn_cookie(&self, warn: bool, session: &Session) -> Option<HeaderValue> {
         if warn && self.offers_warn() {
             self.sso.cookies().set_warn(self.cookie_max_age(session))
@@ -254,7 +255,8 @@ impl RequestContext<'_> {
     }
 }
 
-/// Scheme and host of a service URL, which users recognise. Any other name is returned whole.
+/// Returns the scheme and host of a service URL, which users recognize. Other identifiers are
+/// returned unchanged.
 fn display_origin(name: &str) -> String {
     let root = Url::parse(name).map(|url| url.root());
     // Java servers may put `;jsessionid` right after the host.

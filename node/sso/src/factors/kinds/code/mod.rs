@@ -1,4 +1,5 @@
-//! Codes: an app shows another one every 30 seconds. Each is accepted once in the whole cluster.
+//! TOTP as a second factor. The code changes every 30 seconds, and each is accepted once in the
+//! whole cluster.
 
 use castor_factors::totp::{self, TotpSecret, TotpVerification};
 use minijinja::{Value, context};
@@ -16,29 +17,29 @@ use castor_config::Config;
 use castor_util::clock;
 use castor_util::formatting::to_hex;
 
-/// Apps that show codes.
+/// The TOTP kind of factor.
 #[derive(Debug)]
 pub struct TotpFactor;
 
-/// An app that shows codes.
+/// An enrolled authenticator app or hardware token.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct TotpAuthenticator {
-    /// Tells it from the others; for ever the same.
+    /// A unique, permanent id.
     pub id: String,
-    /// What the person calls it.
+    /// The name that the user chose.
     pub name: String,
-    /// When it was registered, in milliseconds since 1970.
+    /// The time of enrollment, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// Base32, or [`TOKEN_PREFIX`] with a serial number.
+    /// The secret in Base32, or [`TOKEN_PREFIX`] followed by a serial number.
     secret: String,
 }
 
-/// How the field `secret` of an app begins that stands for a hardware token; its serial number follows. Base32 has no colon, so
-/// no release takes it for a secret.
+/// Marks a `secret` that refers to a hardware token. Base32 has no colon, so no release mistakes it
+/// for a real secret.
 const TOKEN_PREFIX: &str = "token:";
 
 impl TotpAuthenticator {
-    /// What stands for a hardware token in the record of the person who has it.
+    /// Creates the entry that refers to a hardware token in its holder's record.
     pub(in crate::factors) fn for_hardware_token(id: String, serial: &str, since: u64) -> Self {
         Self {
             id,
@@ -48,12 +49,12 @@ impl TotpAuthenticator {
         }
     }
 
-    /// The serial number of the hardware token that this stands for.
+    /// Returns the serial number if this is a hardware token.
     pub fn token_serial(&self) -> Option<&str> {
         self.secret.strip_prefix(TOKEN_PREFIX)
     }
 
-    /// `None` if the secret is damaged.
+    /// Returns `None` if the secret is malformed.
     fn secret(&self) -> Option<TotpSecret> {
         TotpSecret::from_base32(&self.secret).ok()
     }
@@ -71,15 +72,15 @@ impl std::fmt::Debug for TotpAuthenticator {
     }
 }
 
-/// An app that another server knew.
+/// A TOTP authenticator that is imported from another server.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedTotp {
-    /// What the person calls it.
+    /// The name that the user chose.
     pub name: String,
-    /// When it was registered there, in milliseconds since 1970; `None` if that is not known.
+    /// The original time of enrollment, if known, in milliseconds since the Unix epoch.
     pub since: Option<u64>,
-    /// What it shares with the server, in Base32.
+    /// The shared secret, in Base32.
     pub secret: String,
 }
 
@@ -90,7 +91,6 @@ impl Drop for ImportedTotp {
 }
 
 impl ImportedTotp {
-    /// Registers it for somebody who comes from there. The error says why that is impossible.
     pub(in crate::factors) fn import_into(
         &self,
         factors: &MfaManager,
@@ -104,7 +104,7 @@ impl ImportedTotp {
 }
 
 impl MfaRecord {
-    /// Whether all codes of the person come from hardware tokens.
+    /// Returns whether all of the user's TOTP authenticators are hardware tokens.
     pub fn has_only_tokens(&self) -> bool {
         !self.totp.is_empty()
             && self
@@ -113,10 +113,11 @@ impl MfaRecord {
                 .all(|authenticator| authenticator.token_serial().is_some())
     }
 
-    /// Registers an app, and returns its name. One that is there already stays as it is: a form can arrive twice.
+    /// Adds an authenticator and returns its name. Adding it again has no effect, because a form
+    /// can be submitted twice.
     ///
     /// # Errors
-    /// [`AddAuthenticatorError::Full`]
+    /// Fails if the user has too many authenticators.
     pub fn add_totp(
         &mut self,
         mut authenticator: TotpAuthenticator,
@@ -211,7 +212,7 @@ impl FactorKind for TotpFactor {
         })
     }
 
-    /// Judges recovery codes and the pass of the help desk, too, which people type in place of a code.
+    /// Also verifies recovery, enrollment and bypass codes, which are entered in the same field.
     fn verify<'a>(
         &'a self,
         factors: &'a MfaManager,
@@ -222,7 +223,7 @@ impl FactorKind for TotpFactor {
         Box::pin(factors.verify_code(record, response.text, response.attempt_id))
     }
 
-    /// The code is used up like every other one.
+    /// Consumes the code, as a login does.
     fn verify_enrollment<'a>(
         &'a self,
         factors: &'a MfaManager,
@@ -253,7 +254,8 @@ impl FactorKind for TotpFactor {
     }
 }
 
-/// The name that apps show above the codes. Test and production of one institution have the same title.
+/// Returns the issuer that authenticator apps display. It includes the host, because test and
+/// production share a title.
 fn issuer(context: &FactorContext<'_>) -> String {
     let config = context.config;
     if let Some(issuer) = &config.factors.issuer {
@@ -262,7 +264,7 @@ fn issuer(context: &FactorContext<'_>) -> String {
     let public_url = config.http.public_url.as_ref();
     let location = public_url.and_then(|url| Some(url.url()?.without_scheme()));
     let location = location.or(context.host).unwrap_or_default();
-    // Nearly all servers are there.
+    // Nearly all servers use this path, so it adds no information.
     totp::issuer(
         &config.web.title,
         location.strip_suffix("/cas").unwrap_or(location),
@@ -270,7 +272,7 @@ fn issuer(context: &FactorContext<'_>) -> String {
 }
 
 impl MfaManager {
-    /// An app with an id of its own.
+    /// Creates an authenticator with a random id.
     pub fn new_totp(&self, name: &str, since: u64, secret: &TotpSecret) -> TotpAuthenticator {
         TotpAuthenticator {
             id: to_hex(&self.rng.bytes::<16>()),
@@ -280,7 +282,7 @@ impl MfaManager {
         }
     }
 
-    /// Judges the code of one of these apps, and uses it up.
+    /// Verifies a code against `authenticators` and consumes it.
     pub(in crate::factors) async fn verify_totp(
         &self,
         authenticators: &[TotpAuthenticator],
@@ -305,7 +307,8 @@ impl MfaManager {
             };
             match totp::verify(&secret, input, now) {
                 TotpVerification::Invalid => {}
-                // *Security*: the code of a later moment is not used up yet, and nobody may learn that it was guessed.
+                // *Security*: a future code is still usable, so the result must not reveal that it
+                // was guessed.
                 TotpVerification::ClockSkew { minutes, .. } if minutes > 0 => {}
                 TotpVerification::ClockSkew { minutes, .. } => {
                     verification = CodeVerification::ClockOff(minutes)

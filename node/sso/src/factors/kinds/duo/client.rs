@@ -1,7 +1,9 @@
-//! Asks Duo whether it works, and what became of a sign-in. No question takes longer than [`TOTAL_TIMEOUT`].
+//! Calls the Duo API for health checks and authentication results. No call takes longer than
+//! [`TOTAL_TIMEOUT`].
 //!
-//! *Security*: a failure mode may let people in while Duo is [down](DuoError::Down). So nothing else counts as that: not a wrong
-//! secret, not a wrong certificate, not a refusal of the proxy, and not a limit that somebody could fill with sign-ins.
+//! *Security*: the failure mode may skip MFA while Duo is [down](DuoError::Down). Other errors must
+//! therefore never be reported as an outage: a wrong secret, an invalid certificate, a refusal by
+//! the proxy, or a limit that an attacker could exhaust with logins.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -22,27 +24,26 @@ use castor_util::clock;
 use castor_util::formatting::to_hex;
 use castor_web::paths::DUO;
 
-/// How long Duo has for the head of an answer, and then for its body.
+/// The timeouts for the response head and then for the body.
 const RESPONSE_TIMEOUTS: DownloadTimeouts = DownloadTimeouts {
     stall: Duration::from_secs(3),
     step_bytes: 1,
     total: Duration::from_millis(500),
 };
-/// For everything, so that a person sees a page within five seconds.
+/// Chosen so that the user sees a page within five seconds.
 pub const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Longest answer, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Why Duo has not confirmed something.
+/// An error from a call to Duo.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DuoError {
-    /// It does not answer, or says that it has failed.
+    /// Duo does not respond, or reports a server error.
     #[error("{0}")]
     Down(String),
-    /// It cannot be asked, does not take the request, or its answer does not count.
+    /// The request could not be sent or was rejected, or the response is invalid.
     #[error("{0}")]
     Failed(String),
-    /// It does not let the person in.
+    /// Duo denied the login.
     #[error("{0}")]
     Denied(String),
 }
@@ -69,15 +70,14 @@ impl From<duo::DuoProtocolError> for DuoError {
     }
 }
 
-/// The health checks of a node. Sign-ins share the one that is under way, so that any number of them needs one connection.
+/// Lets concurrent logins share one health check, so that they need only one connection.
 #[derive(Debug, Default)]
 pub(in crate::factors) struct DuoHealthChecks {
     completed: AtomicU64,
-    /// Why the last one failed.
     last_error: Mutex<Option<DuoError>>,
 }
 
-/// Asks Duo.
+/// A client for the Duo API.
 pub struct DuoApi<'a> {
     factors: &'a MfaManager,
     outbound: &'a OutboundClient,
@@ -88,7 +88,7 @@ pub struct DuoApi<'a> {
 }
 
 impl MfaManager {
-    /// The way to Duo; `None` where it is not set up.
+    /// Returns a Duo client, or `None` if Duo is not configured.
     pub fn duo<'a>(
         &'a self,
         config: &'a Config,
@@ -107,7 +107,7 @@ impl MfaManager {
 }
 
 impl DuoApi<'_> {
-    /// Asks whether Duo works, and knows this client.
+    /// Checks that Duo is available and accepts the client credentials.
     ///
     /// # Errors
     /// [`DuoError::Down`] or [`DuoError::Failed`].
@@ -131,15 +131,15 @@ impl DuoApi<'_> {
         .await
     }
 
-    /// Where the browser goes.
+    /// Returns the URL to which the browser is redirected.
     pub fn authorization_url(&self, prompt: DuoPrompt<'_>, state: &str) -> String {
         self.client().authorization_url(prompt, state, self.now())
     }
 
-    /// Asks what became of the sign-in whose code the browser has brought. Returns how the person got through.
+    /// Exchanges the authorization code, and returns how the user authenticated.
     ///
     /// # Errors
-    /// [`DuoError`]. No failure mode may follow from it: the person may have been denied.
+    /// The failure mode must not be applied to any error, because Duo may have denied the login.
     pub async fn exchange_code(
         &self,
         code: &str,
@@ -154,7 +154,7 @@ impl DuoApi<'_> {
             .verify_token_response(&body, prompt, self.now())?)
     }
 
-    /// A text of 36 characters that nobody can guess.
+    /// Returns an unpredictable string of 36 characters.
     pub fn random_token(&self) -> String {
         to_hex(&self.factors.rng.bytes::<18>())
     }
@@ -192,7 +192,8 @@ impl DuoApi<'_> {
     }
 }
 
-/// Duo's own time ends earlier, so whoever reaches this limit has waited for others.
+/// Reports a timeout as `Busy`. The response timeouts are shorter, so a call that reaches this one
+/// was queued behind others.
 async fn with_timeout<T>(future: impl Future<Output = Result<T, DuoError>>) -> Result<T, DuoError> {
     let result = timeout(TOTAL_TIMEOUT, future).await;
     result.unwrap_or_else(|_| Err(CallError::Busy.into()))

@@ -1,7 +1,7 @@
-//! Duo's Universal Prompt. People register their things at Duo and show them there, so Castor stores nothing, and no form of its
-//! own is an answer.
+//! Duo Universal Prompt. Enrollment and verification take place at Duo, so Castor stores nothing
+//! and accepts no response from its own forms.
 //!
-//! [`client`] asks Duo; `sign_in/login/duo.rs` sends the browser there and takes it back.
+//! [`client`] calls the Duo API, and `sign_in/login/duo.rs` handles the redirects.
 
 pub mod client;
 
@@ -14,7 +14,7 @@ use super::{
 use crate::factors::{CodeVerification, MfaManager, MfaRecord};
 use castor_config::Config;
 
-/// Duo among the kinds of factors.
+/// The Duo kind of factor.
 #[derive(Debug)]
 pub struct DuoFactor;
 
@@ -59,7 +59,7 @@ impl FactorKind for DuoFactor {
         None
     }
 
-    /// Only Duo knows who has enrolled, so everybody gets the button.
+    /// Offers Duo to every user, because only Duo knows who is enrolled.
     fn challenge_view(&self, _: &FactorContext<'_>) -> Option<Value> {
         Some(context! { is_offered => true })
     }

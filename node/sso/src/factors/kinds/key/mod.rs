@@ -1,4 +1,4 @@
-//! Security keys and passkeys: they sign what this page asks, and only for this host.
+//! WebAuthn security keys and passkeys, which sign a challenge that is bound to one page and host.
 
 mod party;
 
@@ -25,48 +25,49 @@ use castor_util::formatting::to_hex;
 
 pub use party::{check_rp_id, relying_party};
 
-/// Ends the packed seed of a passkey.
+/// Appended to the encoded seed of a passkey.
 const PASSKEY_SUFFIX: &str = "!";
-/// After so many signatures the count of a key is stored, so that not every sign-in is written to all disks.
+/// The signature counter is stored only when it has grown by this much, to avoid a write to all
+/// disks at every login.
 const SIGN_COUNT_STORE_INTERVAL: u32 = 10;
 
-/// Security keys and passkeys.
+/// The WebAuthn kind of factor.
 #[derive(Debug)]
 pub struct WebauthnFactor;
 
 /// A security key or passkey.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SecurityKey {
-    /// What the person calls it.
+    /// The name that the user chose.
     pub name: String,
-    /// When it was registered, in milliseconds since 1970.
+    /// The time of enrollment, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// What verifies its signatures.
+    /// The public key credential.
     pub credential: WebauthnCredential,
-    /// Whether it signs in without a password. A release that does not know this forgets it.
+    /// Whether it can be used without a password. Older releases drop this field.
     #[serde(rename = "alone", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_passkey: bool,
-    /// When it last did so, to a day, in milliseconds since 1970.
+    /// The last passwordless login, accurate to a day, in milliseconds since the Unix epoch.
     #[serde(rename = "used", default, skip_serializing_if = "Option::is_none")]
     pub last_used: Option<u64>,
 }
 
-/// A security key that another server knew.
+/// A security key that is imported from another server.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedSecurityKey {
-    /// What the person calls it.
+    /// The name that the user chose.
     pub name: String,
-    /// When it was registered there, in milliseconds since 1970; `None` if that is not known.
+    /// The original time of enrollment, if known, in milliseconds since the Unix epoch.
     pub since: Option<u64>,
-    /// What the key calls the person, in hexadecimal. A passkey says it at each sign-in, so it has to stay.
+    /// The user handle, in hexadecimal. It must be preserved, because a passkey sends it at every
+    /// login.
     pub handle: String,
-    /// What verifies its signatures.
+    /// The public key credential.
     pub credential: WebauthnCredential,
 }
 
 impl ImportedSecurityKey {
-    /// Registers it for somebody who comes from there. The error says why that is impossible.
     pub(in crate::factors) fn import_into(
         &self,
         factors: &MfaManager,
@@ -236,7 +237,7 @@ impl FactorKind for WebauthnFactor {
     }
 }
 
-/// Most bytes of a record after a new key. A sealed value has 16 KiB, and recovery codes must still fit.
+/// Checked when a key is added. A sealed value holds 16 KiB, and recovery codes must still fit.
 const MAX_RECORD_BYTES: usize = 14 << 10;
 
 fn purpose(seed: &ChallengeSeed) -> CredentialUse {
@@ -246,8 +247,9 @@ fn purpose(seed: &ChallengeSeed) -> CredentialUse {
     }
 }
 
-/// What the account page tells password managers; `None` if the person never had a key. `is_complete` says that the record has
-/// all their keys for certain.
+/// Returns the WebAuthn signals that the account page sends to password managers, or `None` if the
+/// user never had a key. `is_complete` means that the record is known to contain all of the user's
+/// keys.
 pub fn signals(config: &Config, record: &MfaRecord, is_complete: bool) -> Option<String> {
     let user = WebauthnUser {
         handle: &decode_hex(&record.handle),
@@ -262,7 +264,6 @@ fn challenge(seed: &ChallengeSeed) -> Option<Challenge> {
     Challenge::try_from(decode_hex(&seed.challenge)).ok()
 }
 
-/// Bytes from hexadecimal digits.
 pub(in crate::factors) fn decode_hex(digits: &str) -> Vec<u8> {
     let pairs = digits.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
@@ -270,7 +271,7 @@ pub(in crate::factors) fn decode_hex(digits: &str) -> Vec<u8> {
 }
 
 impl MfaRecord {
-    /// The key with this id.
+    /// Returns the key with this credential id.
     pub fn key_mut(&mut self, id: &str) -> Option<&mut SecurityKey> {
         self.keys.iter_mut().find(|key| key.credential.id == id)
     }
@@ -279,11 +280,11 @@ impl MfaRecord {
         self.keys.iter().map(|key| key.credential.clone()).collect()
     }
 
-    /// Registers a key that calls the person `handle`, and returns its name. One that is there already stays as it is: a form
-    /// can arrive twice.
+    /// Adds a key with the user handle `handle` and returns its name. Adding it again has no
+    /// effect, because a form can be submitted twice.
     ///
     /// # Errors
-    /// [`AddAuthenticatorError`]
+    /// Fails if the record is full, or if its keys have a different user handle.
     pub fn add_key(
         &mut self,
         mut key: SecurityKey,
@@ -304,7 +305,7 @@ impl MfaRecord {
         key.name = unique_name(&WebauthnFactor, self, &key.name);
         let name = key.name.clone();
         self.keys.push(key);
-        // The id of a key may have 1,023 bytes.
+        // A credential id can be up to 1,023 bytes long.
         if serde_json::to_vec(self).is_ok_and(|text| text.len() > MAX_RECORD_BYTES) {
             self.keys.pop();
             return Err(AddAuthenticatorError::Full(self.keys.len()));
@@ -312,7 +313,7 @@ impl MfaRecord {
         Ok(name)
     }
 
-    /// The proof that one of the keys made an answer.
+    /// Verifies an assertion against the keys of this record.
     fn verify_assertion(
         &self,
         party: &RelyingParty,
@@ -334,7 +335,7 @@ impl MfaRecord {
 }
 
 impl MfaManager {
-    /// Verifies the registration of a key for a person. Nobody else may have it.
+    /// Verifies a registration, and checks that no other user has the credential.
     async fn verify_registration(
         &self,
         user: &UserName,
@@ -356,7 +357,8 @@ impl MfaManager {
             .ok_or(CodeVerification::Wrong.into())
     }
 
-    /// Notes that a person has shown this key. A copy of it is found by its count, which stays behind.
+    /// Resets the failure count and stores the signature counter, by which cloned keys are
+    /// detected.
     pub async fn record_key_use(&self, record: &MfaRecord, credential: &WebauthnCredential) {
         self.reset_failures(record).await;
         self.store_sign_count(record, credential).await;
@@ -388,7 +390,7 @@ impl MfaManager {
     }
 }
 
-/// Whether somebody else has registered a key. Opens every record.
+/// Decrypts and searches the records of all other users.
 fn is_enrolled_by_other_user(documents: &Documents, own_record_id: &DocumentId, id: &str) -> bool {
     let versions: Vec<_> = {
         let stored = documents.versions().read();

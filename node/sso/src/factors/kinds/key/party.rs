@@ -1,11 +1,11 @@
-//! Who Castor is to security keys.
+//! Builds the WebAuthn relying party from the configuration.
 
 use castor_factors::webauthn::RelyingParty;
 
 use castor_config::Config;
 use castor_url::Url;
 
-/// Castor as keys know it. `None` if its address is not configured, or unfit for keys.
+/// Returns the relying party, or `None` if the public URL is missing or unsuitable for WebAuthn.
 pub fn relying_party(config: &Config) -> Option<RelyingParty> {
     let public_origin = config
         .http
@@ -23,10 +23,10 @@ pub fn relying_party(config: &Config) -> Option<RelyingParty> {
         .ok()
 }
 
-/// Whether keys that another server has registered for this host can work here.
+/// Checks that keys that another server registered for `host` can be used with this configuration.
 ///
 /// # Errors
-/// Why not, and what helps.
+/// Returns a message with the cause and the remedy.
 pub fn check_rp_id(config: &Config, host: &str) -> Result<(), String> {
     let Some(party) = relying_party(config) else {
         return Err("there are no security keys here: set http.public_url first".to_owned());

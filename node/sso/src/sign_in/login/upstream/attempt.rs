@@ -1,5 +1,6 @@
-//! Sends somebody to a provider. A ticket keeps the attempt meanwhile, which any node can take, once. Its id is the state that
-//! comes back with the answer, and a cookie binds it to the browser.
+//! Redirects a user to an external IdP. The attempt is stored in a ticket, which any node can
+//! consume once. The ticket id is the state that the IdP returns, and a cookie binds it to the
+//! browser.
 
 use std::time::Duration;
 
@@ -24,46 +25,47 @@ use castor_web::flow::FlowState;
 use castor_web::language::LocaleTag;
 use castor_web::{cookies, form};
 
-/// How long somebody can stay at the provider.
+/// How long the user may take at the IdP.
 const ATTEMPT_LIFETIME: Duration = Duration::from_secs(20 * 60);
-/// How long the second request of a double click waits for the session of the first, and how old that may be.
+/// How long the second request of a double click waits for the session from the first.
 const DOUBLE_CLICK_TIMEOUT: Duration = Duration::from_secs(4);
 const DOUBLE_CLICK_MAX_AGE_MS: u64 = 5_000;
-/// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
+/// Appended to the state of an automatically restarted attempt. It is not stored in the ticket,
+/// because the ticket may be lost.
 const RETRY_SUFFIX: &str = "_again";
-/// The cookie with a copy of what the latest attempt was for, and its longest value in bytes. It leads to the application if the
-/// ticket is gone: that ends with the processes that keep it, as in an upgrade.
+/// Holds a copy of the latest attempt's login request, so that the service is still known if the
+/// ticket is lost. That happens when the processes that store it stop, as in an upgrade.
 const BACKUP_COOKIE: &str = "__Host-CASAWAY";
 const MAX_BACKUP_BYTES: usize = 2048;
 const BACKUP_LIFETIME_SECS: u32 = 3600;
-/// The parameter of a link for `castor accounts test --upstream`, and the most characters of its value.
+/// The parameter in links from `castor accounts test --upstream`.
 const TRIAL_PARAMETER: &str = "trial";
 const MAX_TRIAL_ID_BYTES: usize = 64;
 
-/// A sign-in whose person is at a provider.
+/// A login that is pending at an external IdP.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UpstreamAttempt {
     pub(super) provider: String,
     pub(super) request: UpstreamRequest,
-    /// The provider was asked for a second factor, in this attempt or the one before.
+    /// Whether this attempt or the previous one requested a second factor from the IdP.
     #[serde(rename = "has_demanded")]
     pub(super) mfa_requested: bool,
-    /// Nobody is signed in; the command that knows this id shows the result.
+    /// Set for a test login, which creates no session. The command fetches the result by this id.
     pub(super) trial: Option<String>,
-    /// The sealed parameters of the login request, and those that are not in them.
+    /// The sealed login request. The next two fields are parameters that it does not include.
     flow: String,
     locale: Option<String>,
     authn_method: Option<String>,
     /// Digest of the cookie.
     browser: String,
-    /// It follows one that was lost.
+    /// Whether this attempt is an automatic restart.
     #[serde(skip)]
     pub(super) is_retry: bool,
 }
 
 impl UpstreamAttempt {
-    /// The attempt after one with this state, of which nothing is left.
+    /// Creates a replacement for the lost attempt with this state.
     pub(super) fn from_lost_state(state: Option<&str>) -> Self {
         Self {
             is_retry: state.is_some_and(|state| state.ends_with(RETRY_SUFFIX)),
@@ -71,7 +73,7 @@ impl UpstreamAttempt {
         }
     }
 
-    /// The attempt of a login that goes back to its provider.
+    /// Creates the attempt for a follow-up request to the IdP.
     pub(super) fn with_request(request: UpstreamRequest, mfa_requested: bool) -> Self {
         Self {
             request,
@@ -80,7 +82,7 @@ impl UpstreamAttempt {
         }
     }
 
-    /// The client with the parameters that it had at the begin.
+    /// Returns the client with the parameters of the original request.
     pub(super) fn restore_client(&self, current: &ClientInfo) -> ClientInfo {
         ClientInfo {
             locale: self.locale.as_deref().and_then(LocaleTag::parse),
@@ -91,7 +93,7 @@ impl UpstreamAttempt {
 }
 
 impl RequestContext<'_> {
-    /// Answers a link to a provider. Whoever has a session from there needs no other one.
+    /// Handles a link to an IdP. An existing session from that IdP is reused.
     pub(super) async fn start_upstream_login(
         &self,
         provider: &UpstreamProvider,
@@ -132,7 +134,7 @@ impl RequestContext<'_> {
         self.redirect_to_idp(provider, &request, attempt).await
     }
 
-    /// Sends somebody whose session lacks a second factor to their provider, if that can be asked for one.
+    /// Redirects to the session's IdP for a missing second factor, if the IdP can provide one.
     pub(in crate::sign_in::login) async fn step_up_at_idp(
         &self,
         login_request: &LoginRequest,
@@ -158,7 +160,8 @@ impl RequestContext<'_> {
         )
     }
 
-    /// What the provider can be asked for, so that this person need not show Castor a factor. Whoever has one here uses that.
+    /// Returns the authentication contexts with which the IdP could meet the MFA requirement. Users
+    /// with a local factor use that instead.
     pub(super) fn mfa_contexts(
         &self,
         provider: &UpstreamProvider,
@@ -170,7 +173,7 @@ impl RequestContext<'_> {
         (!contexts.is_empty() && !self.is_mfa_protected(&user.name)).then_some(contexts)
     }
 
-    /// Sends the browser to a provider. `attempt` has what stays of an earlier one.
+    /// Redirects the browser to an IdP. `attempt` carries over the state of a previous attempt.
     pub(super) async fn redirect_to_idp(
         &self,
         provider: &UpstreamProvider,
@@ -256,15 +259,15 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// The address of the client, unless many people share it.
+    /// Returns the client address, unless it is configured as shared by many users.
     pub(super) fn unshared_client_address(&self) -> Option<std::net::IpAddr> {
         let shared = &self.sso.config.load().authn.throttle.shared_addresses;
         let address = self.client.client.address;
         address.filter(|address| !shared.iter().any(|network| network.contains(*address)))
     }
 
-    /// Uses up the attempt with this state, and says whether it is that of this browser. Only the same request gets it again,
-    /// if the reverse proxy sends it to a second node.
+    /// Consumes the attempt with this state, and returns whether it belongs to this browser. Only
+    /// the same request can consume it again, when the reverse proxy retries on another node.
     pub(super) async fn take_upstream_attempt(
         &self,
         state: &str,
@@ -288,13 +291,14 @@ impl RequestContext<'_> {
         }))
     }
 
-    /// The alias of the session that this browser's answer with this state creates.
+    /// Returns the alias of the session that a response with this state creates in this browser.
     pub(super) fn attempt_alias(&self, provider: &UpstreamProvider, state: &str) -> Option<String> {
         let browser = cookies::values(self.headers, ATTEMPT_COOKIE).next()?;
         Some(provider.alias(&["attempt", state, browser]))
     }
 
-    /// The session that the first request of a double click creates. The browser has dropped that response, and its cookie.
+    /// Waits for the session from the first request of a double click. The browser has discarded
+    /// that response and its cookie.
     pub(super) async fn await_first_click(
         &self,
         provider: &UpstreamProvider,
@@ -306,7 +310,8 @@ impl RequestContext<'_> {
                 if let Some(id) = tickets.sessions_with_aliases(&aliases).pop() {
                     return id;
                 }
-                // The session may come from any node, and the store announces no arrivals.
+                // Poll, because the session may be created on any node and the store has no
+                // notifications.
                 tokio::time::sleep(DOUBLE_CLICK_TIMEOUT / 100).await;
             }
         };
@@ -323,12 +328,13 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The parameters of the login request with which an attempt began.
+    /// Returns the parameters of the login request that started an attempt.
     pub(super) fn attempt_flow(&self, attempt: &UpstreamAttempt) -> FlowState {
         self.open_upstream_flow(&attempt.flow).unwrap_or_default()
     }
 
-    /// The same for an attempt that is lost, if it was the latest of this browser.
+    /// Recovers the login request of a lost attempt from the cookie, if it was this browser's
+    /// latest.
     pub(super) fn backup_flow(&self, state: &str) -> Option<FlowState> {
         let backup = cookies::values(self.headers, BACKUP_COOKIE).next()?;
         let (_, flow) = backup

@@ -1,7 +1,8 @@
-//! Takes the answer of a provider, and lets the person in.
+//! Handles the response of an external IdP and completes the login.
 //!
-//! An answer counts only for an open attempt of this browser at this provider. Any other one may be somebody else's, so it begins
-//! a new sign-in instead, once. That costs the owner of the browser nothing but a redirect.
+//! A response is accepted only for a pending attempt of the same browser at the same IdP. Any other
+//! response may belong to a different user, so the login is restarted instead, at most once. For
+//! the legitimate user that is just another redirect.
 
 use axum::response::Response;
 use castor_api::upstream::UpstreamTrial;
@@ -23,17 +24,16 @@ use castor_services::roles::find_upstream_roles;
 use castor_user::{AttributeOrigin, FactorProof, LoginMethod, UpstreamLogin, User};
 use castor_web::cookies;
 
-/// For what a provider is asked once more.
+/// What has to be requested from the IdP in a second round.
 enum FollowUpRequest {
     NotNeeded,
-    /// One of these ways of signing in.
+    /// One of these authentication contexts.
     Contexts(Vec<String>),
-    /// A new sign-in.
     FreshLogin,
 }
 
 impl RequestContext<'_> {
-    /// Answers the return from a provider, or from the discovery service of a federation.
+    /// Handles the return from an IdP or from the discovery service of a federation.
     pub(super) async fn handle_idp_response(
         &self,
         provider: &UpstreamProvider,
@@ -100,7 +100,7 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// Nobody has asked for this answer, or it comes late or for the second time.
+    /// Handles a response that is unsolicited, late or repeated.
     async fn handle_unsolicited_response(
         &self,
         provider: &UpstreamProvider,
@@ -143,7 +143,7 @@ impl RequestContext<'_> {
             UpstreamErrorKind::Refused if failure.may_be_timeout && !attempt.is_retry => {
                 attempt.is_retry = true
             }
-            // Castor asks for its own factor then.
+            // Castor will prompt for its own second factor instead.
             UpstreamErrorKind::ContextUnsupported if !attempt.request.contexts.is_empty() => {
                 attempt.request.contexts.clear()
             }
@@ -185,7 +185,7 @@ impl RequestContext<'_> {
             .authenticated_at
             .map(|date| self.date().duration_since(date).as_millis());
         let age = age.map(|age| u64::try_from(age).unwrap_or(0));
-        // The provider repeats what was shown at its sign-in, however long ago that was.
+        // The IdP reports the factor of its original login, however old that is.
         let is_expired =
             |_: &mut String| age.is_some_and(|age| config.factors.is_verification_expired(age));
         let had_factor = user.factor.take_if(is_expired).is_some();
@@ -199,7 +199,7 @@ impl RequestContext<'_> {
         {
             return response;
         }
-        // The way over a discovery service has begun twice.
+        // A login through a discovery service was counted twice.
         for _ in 0..=usize::from(attempt.request.entity.is_some()) {
             self.sso
                 .upstreams
@@ -226,7 +226,7 @@ impl RequestContext<'_> {
         response
     }
 
-    /// Sends the browser back to the provider, or refuses. `None` if nothing is needed.
+    /// Redirects to the IdP again, or refuses the login. Returns `None` if no follow-up is needed.
     async fn send_follow_up(
         &self,
         provider: &UpstreamProvider,
@@ -255,7 +255,8 @@ impl RequestContext<'_> {
         Some(self.redirect_to_idp(provider, request, next).await)
     }
 
-    /// Judges a login at an IdP once more, because the login hook can make a factor necessary. `None` if it can go on.
+    /// Reevaluates an upstream login, because the login hook may have required a factor. Returns
+    /// `None` if it can proceed.
     pub(in crate::sign_in::login) async fn recheck_upstream_login(
         &self,
         request: &LoginRequest,
@@ -283,7 +284,7 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// The person with all that their session keeps of this sign-in.
+    /// Builds the login, with everything that the session stores about the external IdP.
     fn login_from_claims(
         &self,
         provider: &UpstreamProvider,
@@ -350,7 +351,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Lets the help desk know that this user is an operator, also while they are not logged in.
+    /// Stores the user's operator roles, so that help desk checks see them while the user is logged
+    /// out.
     async fn store_idp_roles(&self, provider: &UpstreamProvider, user: &User) {
         let granted = find_upstream_roles(user, &self.sso.config.load());
         if let Some(factors) = &self.sso.factors
@@ -362,8 +364,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// What is missing now that Castor knows who it is. `age` is that of the sign-in at the provider, in milliseconds, and
-    /// `had_factor` says that its factor is too old.
+    /// Determines what is still missing, now that the user is known. `age` is the age of the login
+    /// at the IdP in milliseconds. `had_factor` means that its second factor has expired.
     fn required_follow_up(
         &self,
         provider: &UpstreamProvider,
@@ -377,7 +379,7 @@ impl RequestContext<'_> {
         if self.missing_factors(service, &user).is_empty() || self.is_mfa_protected(&user.name) {
             return FollowUpRequest::NotNeeded;
         }
-        // Whoever sits at a browser that was left open must not set up a first factor.
+        // An unattended browser must not be enough to enroll a first factor.
         let too_old_to_enroll = !self.has_duo() && age.is_none_or(|age| age > MAX_LOGIN_AGE_MS);
         match self.mfa_contexts(provider, request, &user) {
             Some(contexts) if !attempt.mfa_requested => FollowUpRequest::Contexts(contexts),
@@ -389,7 +391,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// The text of the audit event of a login. It says which attributes are missing, and why.
+/// Formats the audit text of a login, including any missing attributes and the cause.
 fn describe_login(
     provider: &UpstreamProvider,
     attempt: &UpstreamAttempt,

@@ -1,4 +1,4 @@
-//! Says why a sign-in at a provider has failed: to the person, to the help desk, and to operators.
+//! Reports a failed login at an external IdP to the user, the help desk and operators.
 
 use axum::response::Response;
 use castor_api::upstream::UpstreamTrial;
@@ -13,7 +13,8 @@ use castor_ops::audit::{self, AuditAction, RefusalDetails, RefusalReason};
 use castor_web::headers::CspOptions;
 use castor_web::pages::{Page, UpstreamPage};
 
-/// The reason for the help desk, and the status of the page. No status is one by which a proxy takes the node for broken.
+/// Returns the audit reason and the HTTP status. None of these statuses makes a proxy mark the node
+/// as failed.
 fn classify(cause: UpstreamErrorKind) -> (RefusalReason, StatusCode) {
     match cause {
         UpstreamErrorKind::Unreachable => (
@@ -40,7 +41,7 @@ fn classify(cause: UpstreamErrorKind) -> (RefusalReason, StatusCode) {
 }
 
 impl RequestContext<'_> {
-    /// Records a failure, and shows its page. `contact` is whom the provider names for help.
+    /// Audits a failure and renders its page. `contact` is the IdP's support contact.
     pub(super) fn render_upstream_failure(
         &self,
         provider: &UpstreamProvider,
@@ -70,7 +71,7 @@ impl RequestContext<'_> {
         );
         let provider_count = self.offered_providers(request).len();
         let has_choice = provider_count > 1 || self.offers_password(request, provider_count);
-        // The provider would name the same person again.
+        // A retry would return the same account.
         let is_final = matches!(
             cause,
             UpstreamErrorKind::NameTaken
@@ -92,7 +93,7 @@ impl RequestContext<'_> {
                 .filter(|_| cause != UpstreamErrorKind::Cancelled),
             user: failure.user,
             help: match cause {
-                // Only the provider can send what is missing.
+                // Only the IdP's staff can release the missing attributes.
                 UpstreamErrorKind::MissingAttribute => contact.or(configured),
                 _ => configured.or(contact),
             },
@@ -115,7 +116,7 @@ impl RequestContext<'_> {
         )
     }
 
-    /// Keeps the result of a trial for its command, and says so.
+    /// Stores the result of a test login for its command, and renders a confirmation.
     pub(super) fn finish_trial(
         &self,
         provider: &UpstreamProvider,

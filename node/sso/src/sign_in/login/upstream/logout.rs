@@ -1,4 +1,5 @@
-//! Signing out where a provider is concerned: Castor takes the browser there, and a provider ends sessions here.
+//! Logout with an external IdP in both directions: Castor redirects the browser to the IdP, or the
+//! IdP ends sessions at Castor.
 
 use axum::response::{IntoResponse as _, Response};
 use castor_proto::seal::KeyPurpose;
@@ -23,10 +24,10 @@ use castor_web::pages::{ErrorPageKind, ProviderSession};
 use castor_web::{headers, prefetch};
 
 const SEALING_CONTEXT: &[u8] = b"session at a provider";
-/// The parameter of the link that signs out at a provider: the session there, sealed.
+/// The parameter of the IdP logout link that holds the sealed remote session.
 const SESSION_PARAMETER: &str = "session";
 
-/// A visit of the browser at a provider, on its round after a logout.
+/// A step of the logout redirect chain that visits an external IdP.
 #[derive(Serialize, Deserialize)]
 struct IdpLogoutTask {
     upstream: String,
@@ -44,7 +45,7 @@ fn encode_task(title: &str, BrowserMessage { url, form }: BrowserMessage) -> Str
     .to_string()
 }
 
-/// Where an errand leads; `None` if it is one for an application.
+/// Decodes a logout task. Returns `None` if it is for a service rather than an IdP.
 pub(in crate::sign_in) fn idp_logout_hop(task: &str) -> Option<LogoutHop> {
     let IdpLogoutTask {
         upstream,
@@ -64,7 +65,7 @@ fn front_channel_request(title: String, hop: BrowserMessage) -> FrontChannelRequ
     }
 }
 
-/// A session at a provider that goes on; `url` ends it.
+/// Describes a session at the IdP that is still active. `url` ends it.
 fn active_session(title: String, url: Option<String>) -> ProviderSession {
     ProviderSession {
         title,
@@ -73,7 +74,6 @@ fn active_session(title: String, url: Option<String>) -> ProviderSession {
     }
 }
 
-/// Whether a provider wants sessions to end.
 pub(super) fn is_logout_request(message: &CallbackMessage<'_>) -> bool {
     message.has_any(&["logout_token", "logoutRequest", "SAMLRequest"])
         || message.has_any(&[LOGOUT_PARAMETER]) && message.has_any(&["sid"])
@@ -121,7 +121,7 @@ impl RequestContext<'_> {
             .await
     }
 
-    /// Adds to the outcome of a logout what is to happen at the person's provider.
+    /// Adds the logout at the user's IdP to `outcome`, as a redirect or as a link.
     pub(in crate::sign_in) async fn add_idp_logout(
         &self,
         user: &User,
@@ -148,7 +148,7 @@ impl RequestContext<'_> {
                 outcome.front.push(front_channel_request(title, hop))
             }
             hop => {
-                // The message is written at the click, which may come much later.
+                // The request is built when the link is clicked, which may be much later.
                 let logout_url = provider.logout_url(base_url(&self.sso.config.load()));
                 let url = hop
                     .map(|_| format!("{logout_url}&{SESSION_PARAMETER}={}", upstream.logout_state));
@@ -157,7 +157,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Answers the link that signs out at a provider, and the return from there.
+    /// Handles the link that logs out at an IdP, and the return from the IdP.
     pub(super) async fn handle_idp_logout(
         &self,
         provider: &UpstreamProvider,
@@ -180,15 +180,16 @@ impl RequestContext<'_> {
         self.respond_to_logout(outcome, None).await
     }
 
-    /// Ends the sessions that a provider names. If one is that of this browser, the browser also tells the applications that only
-    /// it can reach.
+    /// Ends the sessions that an IdP's logout request identifies. If one belongs to this browser,
+    /// front-channel logout is performed too.
     pub(super) async fn handle_idp_logout_request(
         &self,
         provider: &UpstreamProvider,
         message: &CallbackMessage<'_>,
         method: &Method,
     ) -> Response {
-        // Anybody can name an unknown member of a federation, which is then looked up.
+        // Rate-limited, because any client can trigger a lookup by naming an unknown member of the
+        // federation.
         let (limiter, is_limited) = (
             self.sso.upstreams.login_limiter(),
             provider.settings.is_federation(),

@@ -1,4 +1,5 @@
-//! `/sp/…/metadata`: what a SAML provider has to know of Castor, and what Castor has of the provider.
+//! Serves `/sp/…/metadata`: Castor's SP metadata for an external SAML IdP, and Castor's copy of the
+//! IdP's metadata.
 
 use axum::extract::Path;
 use axum::response::Response;
@@ -10,7 +11,7 @@ use crate::sign_in::institution::institution;
 use crate::sign_in::request::HttpRequest;
 use castor_web::pages::ErrorPageKind;
 
-/// Castor's metadata. Every node gives the same bytes.
+/// The output is identical on all nodes.
 pub(super) async fn sp_metadata(name: Option<Path<String>>, request: HttpRequest) -> Response {
     let config = request.sso.config.load_full();
     let build = |provider: &UpstreamProvider| {
@@ -25,7 +26,7 @@ pub(super) async fn idp_metadata(name: Option<Path<String>>, request: HttpReques
     respond(&request, name, UpstreamProvider::idp_metadata)
 }
 
-/// Without a name, the first SAML provider is meant.
+/// Without a name, uses the first SAML IdP.
 fn respond(
     request: &HttpRequest,
     name: Option<Path<String>>,

@@ -1,15 +1,16 @@
-//! Signing in at another provider: the way there and back. [`castor_upstream`] speaks the protocols.
+//! Delegated login at an external IdP. [`castor_upstream`] implements the protocols.
 //!
-//! | file | subject |
+//! | module | subject |
 //! |---|---|
-//! | `ways` | which providers the login page offers, and who is sent on at once |
-//! | `attempt` | sends somebody to a provider, and keeps the state meanwhile |
-//! | `answer` | takes the answer, at any node, and lets the person in |
-//! | `failure` | says why that did not work |
-//! | `sign_out` | ends sessions, in both directions |
-//! | `metadata` | what SAML providers have to know of Castor |
+//! | `selection` | which IdPs the login page offers, and when it redirects automatically |
+//! | `attempt` | the redirect to the IdP, and the state in between |
+//! | `callback` | handling the IdP's response on any node |
+//! | `failure` | error pages and audit events |
+//! | `logout` | logout in both directions |
+//! | `metadata` | SAML metadata endpoints |
 //!
-//! Providers know the addresses of Apereo CAS, where one address takes everything. So the parameters say what a request is.
+//! IdPs are configured with the URLs of Apereo CAS, where one URL receives all messages. The kind
+//! of message is therefore determined from its parameters.
 
 mod attempt;
 mod callback;
@@ -43,19 +44,19 @@ use castor_web::paths::{CLIENT_REDIRECT, LOGIN_CALLBACK, SP_METADATA, SP_PROVIDE
 pub(in crate::sign_in) use logout::idp_logout_hop;
 pub(super) use selection::MethodSelection;
 
-/// What nodes tell each other that know sessions from other providers.
+/// The feature that a node advertises if it supports sessions from external IdPs.
 pub(in crate::sign_in) const UPSTREAM_FEATURE: &str = "upstream";
 
-/// The parameter of a form that Castor's own page has sent again.
+/// Marks a form that Castor's own page has posted again.
 const REPOSTED_PARAMETER: &str = "posted_again";
-/// Longest form with a SAML response, unless `http.max_body` is larger.
+/// Applies unless `http.max_body` is larger.
 const MAX_SAML_BODY_BYTES: usize = 1 << 20;
-/// The parameter of a link that asks the provider for another account.
+/// Asks the IdP to let the user choose another account.
 const OTHER_ACCOUNT_PARAMETER: &str = "other_account";
-/// The parameters of which an answer has one.
+/// Every authentication response has at least one of these parameters.
 const RESPONSE_PARAMETERS: [&str; 5] = ["state", "code", "error", "ticket", "SAMLResponse"];
 
-/// The endpoints that only other providers need.
+/// Returns the routes for delegated login.
 pub fn router(sso: &Arc<Sso>) -> Router {
     let prefixed = |path: &str| format!("{}{path}", sso.prefix());
     let [sp, default_sp] = SP_METADATA.map(prefixed);
@@ -76,7 +77,6 @@ pub fn router(sso: &Arc<Sso>) -> Router {
         .with_state(Arc::clone(sso))
 }
 
-/// The provider that the query of a request names.
 pub(super) fn provider_from_query(request: &HttpRequest) -> Option<Arc<UpstreamProvider>> {
     let upstreams = &request.sso.upstreams;
     if upstreams.all().is_empty() {
@@ -85,7 +85,7 @@ pub(super) fn provider_from_query(request: &HttpRequest) -> Option<Arc<UpstreamP
     upstreams.find(&form::find_single(request.raw_query(), NAME_PARAMETER)?)
 }
 
-/// Answers `/clientredirect`.
+/// Handles `/clientredirect`.
 async fn client_redirect(request: HttpRequest) -> Response {
     let context = request.context();
     match provider_from_query(&request) {
@@ -98,7 +98,7 @@ async fn client_redirect(request: HttpRequest) -> Response {
     }
 }
 
-/// Answers `/login/NAME`.
+/// Handles `/login/NAME`.
 async fn handle_provider_path(Path(name): Path<String>, request: HttpRequest) -> Response {
     match request.sso.upstreams.find(&name) {
         Some(provider) => handle_callback(request, &provider, true).await,
@@ -106,14 +106,14 @@ async fn handle_provider_path(Path(name): Path<String>, request: HttpRequest) ->
     }
 }
 
-/// Answers whatever comes to a return address.
+/// Dispatches any request to an IdP's callback URL.
 pub(super) async fn handle_callback(
     mut request: HttpRequest,
     provider: &UpstreamProvider,
     is_by_path: bool,
 ) -> Response {
     let body = request.take_body();
-    // Forms of the next page must not go to this address.
+    // Forms on the next page must not be posted to this URL.
     request.client.is_path_rewritten = true;
     let context = request.context();
     let is_posted = request.head.method == Method::POST;
@@ -168,7 +168,7 @@ impl RequestContext<'_> {
         UpstreamContext::new(&self.sso.outbound, base_url(config), self.date())
     }
 
-    /// What people call a provider, in the language of the page.
+    /// Returns the display name of an IdP in the language of the page.
     pub fn provider_title(&self, provider: &UpstreamProvider) -> String {
         let language = self.message("lang");
         let language = language.split('-').next().unwrap_or_default();
@@ -189,7 +189,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether the cookie has come that this message needs.
+    /// Returns whether the request has the cookie that is needed to process this message.
     fn has_required_cookie(&self, message: &CallbackMessage<'_>) -> bool {
         let name = match message.has_any(&[LOGOUT_PARAMETER]) {
             true => castor_web::cookies::LOGOUT_CHAIN,
@@ -200,7 +200,8 @@ impl RequestContext<'_> {
             .is_some()
     }
 
-    /// Lets a page of Castor send a form again: browsers keep cookies back when another site posts one.
+    /// Posts the form again from Castor's own page, because browsers withhold cookies from a
+    /// cross-site POST.
     fn repost_form(&self, uri: &http::Uri, form: &Form) -> Response {
         let query = uri.query().map(|query| format!("{query}&"));
         let fields = form
@@ -216,7 +217,7 @@ impl RequestContext<'_> {
             fields: fields.collect(),
         };
         let needs = CspOptions {
-            // The application is known only once the state is taken.
+            // The service is not known until the state is consumed.
             any_form_action: true,
             script: true,
             ..CspOptions::default()
@@ -225,7 +226,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// `http.public_url`, which is set wherever there are providers.
+/// Returns `http.public_url`, which is always set if there are external IdPs.
 fn base_url(config: &Config) -> &str {
     let url = config.http.public_url.as_ref();
     url.map_or("", |url| url.0.as_str())

@@ -1,4 +1,5 @@
-//! The ways to sign in that the login page offers, and who is sent on without seeing it.
+//! Selects the login methods that the login page offers, and decides when to redirect to an IdP
+//! automatically.
 
 use std::sync::Arc;
 
@@ -17,23 +18,24 @@ use castor_web::form::{Form, encode};
 use castor_web::pages::ProviderLink;
 use castor_web::paths::{CLIENT_REDIRECT, LOGIN};
 
-/// The parameter that asks for the page with all ways.
+/// Requests the page with all login methods.
 const CHOOSE_PARAMETER: &str = "choose";
-/// The cookie with the provider that this browser has used last, and for how many seconds.
+/// Holds the name of the IdP that this browser used last.
 const LAST_IDP_COOKIE: &str = "__Host-CASWAY";
 const LAST_IDP_LIFETIME_SECS: u32 = 365 * 86_400;
-/// The cookie of a browser that has signed out. Its provider would sign it in again without a word.
+/// Suppresses the automatic redirect after a logout, because the IdP would silently log the user in
+/// again.
 const LOGGED_OUT_COOKIE: &str = "__Host-CASSIGNEDOUT";
 
-/// What a request says about the choice of ways.
+/// When to display the choice of login methods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::sign_in::login) enum MethodSelection {
-    /// Nothing.
+    /// Unless an IdP is selected automatically.
     #[default]
     IfNeeded,
-    /// The person wants to choose.
+    /// The user has asked for the choice.
     Always,
-    /// The same, and the password form is to be there.
+    /// Like `Always`, and includes the password form.
     WithPassword,
 }
 
@@ -58,7 +60,7 @@ pub(super) fn cookie(name: &str, value: &str, seconds: Option<u32>) -> Option<He
 }
 
 impl LoginRequest {
-    /// Whether the application takes people from this provider, or with `None` by their password.
+    /// Returns whether the service accepts logins from this IdP. `None` means password logins.
     pub(in crate::sign_in::login) fn accepts_login_method(&self, provider: Option<&str>) -> bool {
         let target = self.target.as_ref();
         target.is_none_or(|target| target.service.allows_login_method(provider))
@@ -66,7 +68,7 @@ impl LoginRequest {
 }
 
 impl RequestContext<'_> {
-    /// Whether the application cares how long ago somebody has proved who they are.
+    /// Returns whether the request or the service limits the age of the authentication.
     pub(super) fn requires_fresh_login(
         &self,
         request: &LoginRequest,
@@ -85,16 +87,15 @@ impl RequestContext<'_> {
             || target.is_some_and(|target| !target.service.accepts_session(&old_session))
     }
 
-    /// Whether a sign-in at this provider would be of use.
+    /// Returns whether a login at this IdP can satisfy the request.
     pub(super) fn is_offered(&self, request: &LoginRequest, provider: &UpstreamProvider) -> bool {
         request.accepts_login_method(Some(provider.name()))
             && (provider.can_force_authn() || !self.requires_fresh_login(request, provider))
     }
 
-    /// The providers that the application takes.
     pub(super) fn offered_providers(&self, request: &LoginRequest) -> Vec<Arc<UpstreamProvider>> {
         let providers = self.sso.upstreams.all();
-        // An older node would give applications the marks of such a session.
+        // An older node would release the internal attributes of such a session to services.
         if providers.is_empty() || !self.sso.tickets.all_support_format(UPSTREAM_FEATURE) {
             return Vec::new();
         }
@@ -104,7 +105,7 @@ impl RequestContext<'_> {
         offered.cloned().collect()
     }
 
-    /// Whether the login page has the password form beside so many other ways.
+    /// Returns whether the login page includes the password form.
     pub(in crate::sign_in::login) fn offers_password(
         &self,
         request: &LoginRequest,
@@ -115,7 +116,7 @@ impl RequestContext<'_> {
         request.accepts_login_method(None) && (is_enabled || provider_count == 0)
     }
 
-    /// The links of the login page, the one that this browser has used last first.
+    /// Returns the IdP links for the login page, starting with the one that this browser used last.
     pub(in crate::sign_in::login) fn provider_links(
         &self,
         request: &LoginRequest,
@@ -133,7 +134,7 @@ impl RequestContext<'_> {
         links
     }
 
-    /// The address that begins this sign-in at a provider.
+    /// Returns the URL that starts this login at an IdP.
     pub(super) fn provider_login_url(
         &self,
         request: &LoginRequest,
@@ -143,7 +144,7 @@ impl RequestContext<'_> {
         self.url_with_flow(request, CLIENT_REDIRECT, &parameter)
     }
 
-    /// The address of the page with all ways.
+    /// Returns the URL of the page with all login methods.
     pub(super) fn selection_url(&self, request: &LoginRequest) -> String {
         self.url_with_flow(request, LOGIN, &format!("{CHOOSE_PARAMETER}=true"))
     }
@@ -158,7 +159,7 @@ impl RequestContext<'_> {
         )
     }
 
-    /// Asks somebody to sign in: at a provider if there is nothing to choose, and otherwise on the login page.
+    /// Redirects to an IdP if there is nothing to choose, and otherwise renders the login page.
     pub(in crate::sign_in::login) async fn prompt_for_login(
         &self,
         request: &LoginRequest,
@@ -184,7 +185,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Remembers in which way somebody has signed in.
+    /// Returns the cookie that remembers the user's IdP, or removes it after a local login.
     pub(in crate::sign_in::login) fn last_idp_cookie(&self, user: &User) -> Option<HeaderValue> {
         match user.login.provider() {
             Some(name) => cookie(LAST_IDP_COOKIE, &encode(name), Some(LAST_IDP_LIFETIME_SECS)),
@@ -192,7 +193,7 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Keeps the next visit of the login page from going on at once.
+    /// Returns the cookie that suppresses the next automatic redirect.
     pub(in crate::sign_in) fn logged_out_cookie(&self) -> Option<HeaderValue> {
         cookie(LOGGED_OUT_COOKIE, "true", None).filter(|_| !self.sso.upstreams.all().is_empty())
     }
