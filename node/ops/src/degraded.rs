@@ -1,17 +1,16 @@
-//! Notes which files, or parts of them, are wrong and were left out.
+//! Tracks the files, or parts of files, that the node has skipped because they are invalid.
 //!
-//! The list appears in the status, in a metric and, once per reload, in the log. It has no personal
-//! data.
+//! The list appears in the status, in a metric and, once per reload, in the log. It contains no
+//! personal data.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus::IntGauge;
 
-/// Most lines in the status.
 const MAX_STATUS_LINES: usize = 20;
 
-/// Everything that was left out; all clones share one list.
+/// The current errors of each component. All clones share one list.
 #[derive(Clone, Debug)]
 pub struct DegradedState {
     errors: Arc<Mutex<BTreeMap<&'static str, String>>>,
@@ -19,7 +18,7 @@ pub struct DegradedState {
 }
 
 impl DegradedState {
-    /// An empty list; `gauge` is 1 while it has entries.
+    /// Creates an empty list. `gauge` is 1 while it has entries.
     pub fn new(gauge: IntGauge) -> Self {
         Self {
             errors: Arc::default(),
@@ -27,7 +26,7 @@ impl DegradedState {
         }
     }
 
-    /// Replaces the mistakes of one thing, a line for each; `None` when it has none.
+    /// Replaces the errors of a component, one per line. `None` clears them.
     pub fn set(&self, component: &'static str, message: Option<String>) {
         let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
         match message {
@@ -37,7 +36,7 @@ impl DegradedState {
         self.gauge.set(i64::from(!errors.is_empty()));
     }
 
-    /// The list, as a status shows it.
+    /// Returns the lines for the status.
     pub fn lines(&self) -> Vec<String> {
         let errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
         let lines = errors.iter().flat_map(|(component, message)| {

@@ -1,8 +1,8 @@
-//! Takes the node out of service and back.
+//! Takes the node out of service and back into it.
 //!
-//! Proxies learn it first. Health says `draining` at once, and every answer closes its connection. People can still sign
-//! in for `http.drain_delay`, because a proxy that asks only every few seconds sends them here until then. After that
-//! the replica drains, and the node refuses new sign-ins.
+//! Health checks report `draining` immediately, and every response closes its connection. Logins
+//! are still accepted for `http.drain_delay`, because a proxy that polls every few seconds keeps
+//! sending users until it notices. After that the replica drains, and the node refuses new logins.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,19 +15,19 @@ use tokio::sync::watch;
 
 use castor_config::LiveConfig;
 
-/// The way out of service and back; all clones share it.
+/// Drains and resumes the node. All clones share one state.
 #[derive(Clone, Debug)]
 pub struct DrainController {
     handle: ReplicationHandle,
     config: Option<LiveConfig>,
     draining: Arc<watch::Sender<bool>>,
-    /// Whether the process ends, so that there is no way back.
+    /// Once this is set, the node cannot resume.
     is_shutting_down: Arc<AtomicBool>,
 }
 
 impl DrainController {
-    /// `http.drain_delay` of `config` is the time from the first failing health check to the first refused sign-in; without
-    /// it there is no delay.
+    /// `http.drain_delay` in `config` is the time from the first failing health check to the first
+    /// refused login. Without `config` there is no delay.
     pub fn new(handle: ReplicationHandle, config: Option<LiveConfig>) -> Self {
         Self {
             handle,
@@ -37,7 +37,7 @@ impl DrainController {
         }
     }
 
-    /// Whether proxies should send requests to this node.
+    /// Returns the readiness that proxies should see.
     pub fn readiness(&self) -> Readiness {
         match self.handle.readiness() {
             Readiness::Ready if *self.draining.borrow() => Readiness::Draining,
@@ -45,13 +45,15 @@ impl DrainController {
         }
     }
 
-    /// Leaves service. Returns when the node refuses new sign-ins, or when [`DrainController::resume`] was called meanwhile.
+    /// Starts to drain. Returns when the node refuses new logins, or when
+    /// [`DrainController::resume`] is called during the delay.
     ///
-    /// *Cancel safety*: when this is dropped, proxies are still told to avoid the node, but it does not drain.
+    /// *Cancel safety*: if the future is dropped, health checks keep failing, but the replica does
+    /// not drain.
     ///
     /// # Errors
     ///
-    /// The replica does not take the command now.
+    /// Fails if the replica cannot accept the command.
     pub async fn begin(&self) -> Result<(), ReplicationError> {
         self.draining.send_replace(true);
         if self.can_fail_over().await {
@@ -66,21 +68,21 @@ impl DrainController {
         self.handle.drain().await
     }
 
-    /// Leaves service for good, because the process ends.
+    /// Drains irreversibly, because the process is exiting.
     ///
     /// # Errors
     ///
-    /// As [`DrainController::begin`].
+    /// As for [`DrainController::begin`].
     pub async fn begin_shutdown(&self) -> Result<(), ReplicationError> {
         self.is_shutting_down.store(true, Ordering::Relaxed);
         self.begin().await
     }
 
-    /// Goes back into service.
+    /// Returns the node to service.
     ///
     /// # Errors
     ///
-    /// The process ends, or the replica does not take the command now.
+    /// Fails if the process is exiting, or the replica cannot accept the command.
     pub async fn resume(&self) -> Result<(), ReplicationError> {
         if self.is_shutting_down.load(Ordering::Relaxed) {
             return Err(ReplicationError::Stopped);
@@ -89,7 +91,8 @@ impl DrainController {
         self.handle.resume().await
     }
 
-    /// Whether a proxy could send people elsewhere. If not, or if this node refuses them already, waiting is no use.
+    /// Returns whether this node is serving and a peer could take over. Otherwise the delay is
+    /// pointless.
     async fn can_fail_over(&self) -> bool {
         self.handle.readiness() == Readiness::Ready
             && self.handle.status().await.is_ok_and(|status| {

@@ -1,7 +1,7 @@
 //! The operations listener: health, metrics and status, read-only and without personal data.
 //!
-//! Only loopback, Unix sockets and the addresses in `ops.allow` get an answer, except from the probes. Requests that change
-//! state or show sessions go to the administration socket instead.
+//! Except for the probes, it serves only loopback, Unix sockets and the addresses in `ops.allow`.
+//! Requests that change state or show sessions go to the administration socket instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -28,7 +28,7 @@ pub struct Health {
     handle: ReplicationHandle,
     drain: DrainController,
     degraded: Option<DegradedState>,
-    /// When a load balancer last asked whether to prefer this node, in ticket time.
+    /// When a load balancer last checked whether to prefer this node, in ticket time.
     primary_checked_at: Arc<AtomicU64>,
 }
 
@@ -46,26 +46,27 @@ impl Health {
         }
     }
 
-    /// Lets people sign in for `http.drain_delay` after a drain has begun.
+    /// Keeps accepting logins for `http.drain_delay` after a drain has begun.
     #[must_use]
     pub fn with_drain_delay(mut self, config: LiveConfig) -> Self {
         self.drain = DrainController::new(self.handle.clone(), Some(config));
         self
     }
 
-    /// Adds what was left out to the status.
+    /// Includes the skipped files in the status.
     #[must_use]
     pub fn with_degraded(mut self, degraded: DegradedState) -> Self {
         self.degraded = Some(degraded);
         self
     }
 
-    /// Whether this node takes requests now.
+    /// Returns whether this node accepts requests.
     pub fn readiness(&self) -> Readiness {
         self.drain.readiness()
     }
 
-    /// Whether the reverse proxy should prefer this node: it is ready and reaches the majority.
+    /// Returns whether the reverse proxy should prefer this node: it is ready and reaches the
+    /// majority.
     pub fn is_primary(&self) -> bool {
         self.readiness() == Readiness::Ready && self.handle.reachability().primary
     }
@@ -78,17 +79,17 @@ impl Health {
         }
     }
 
-    /// Whether a load balancer checks [`Health::is_primary`].
+    /// Returns whether a load balancer has recently checked [`Health::is_primary`].
     pub fn is_primary_checked(&self) -> bool {
         self.handle.now() < self.primary_checked_at.load(Relaxed) + MAX_CHECK_INTERVAL_MS
     }
 
-    /// Takes the node out of service and back.
+    /// Returns the controller that drains and resumes the node.
     pub fn drain(&self) -> &DrainController {
         &self.drain
     }
 
-    /// The status of this node and its peers, as `/status` shows it, including what was left out.
+    /// Returns the status of this node and its peers, as served at `/status`.
     pub async fn status(&self) -> NodeStatus {
         NodeStatus {
             degraded: self.degraded.as_ref().map(DegradedState::lines),
@@ -96,20 +97,22 @@ impl Health {
         }
     }
 
-    /// Whether the node has filled itself once since its start.
+    /// Returns whether the node has completed its bootstrap.
     pub fn has_started(&self) -> bool {
-        // A node in service has filled itself, even when it has not reported that yet.
+        // A node in service has bootstrapped, even if it has not reported that yet.
         matches!(self.readiness(), Readiness::Ready | Readiness::Draining)
             || self.handle.progress().borrow().bootstrapped
     }
 
-    /// Whether the node has taken requests since its start. It has started a moment before, when only documents are missing.
+    /// Returns whether the node has begun to serve requests. This follows `has_started` once the
+    /// documents have arrived too.
     pub fn has_served(&self) -> bool {
         self.has_started() && !self.handle.is_readiness_blocked()
     }
 
-    /// The endpoints for proxies on the CAS listener, below `prefix`; they answer with a single word.
-    /// `/status` is the readiness, too, for proxies that were set up for Apereo CAS 5.
+    /// Returns the probes for proxies on the CAS listener, below `prefix`. They respond with a
+    /// single word. `/status` also reports readiness, for proxies that were set up for Apereo CAS
+    /// 5.
     pub fn probes(&self, prefix: &str) -> Router {
         let readiness = get(|State(health): State<Self>| async move {
             match health.readiness() {
@@ -142,8 +145,9 @@ struct OpsState {
     config: LiveConfig,
 }
 
-/// All routes of the operations listener, including `more`. The probes answer everybody, because a chart cannot know the
-/// kubelet's address. All others are for allowed addresses only.
+/// Returns all routes of the operations listener, including `extra_routes`. The probes are open to
+/// any address, because a Helm chart cannot know that of the kubelet. All other routes require an
+/// allowed address.
 pub fn router(
     health: &Health,
     metrics: &Metrics,
@@ -227,13 +231,13 @@ async fn metrics_page(State(ops): State<OpsState>) -> Response {
     render_metrics(&ops.health, &ops.metrics).await
 }
 
-/// Every metric, updated, in Prometheus' text format.
+/// Refreshes the metrics and renders them in the Prometheus text format.
 pub async fn render_metrics(health: &Health, metrics: &Metrics) -> Response {
     metrics
         .ready
         .set(i64::from(health.readiness() == Readiness::Ready));
     if let Err(error) = health.handle.refresh_metrics().await {
-        // The scrape shows the last values; the counter of refused requests says why.
+        // The scrape shows the previous values. The counter of refused requests shows the cause.
         // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");
     }
@@ -254,7 +258,7 @@ async fn status(State(ops): State<OpsState>) -> Response {
     axum::Json(ops.health.status().await).into_response()
 }
 
-/// An answer of one word and a newline, which caches never store.
+/// Builds an uncacheable response with one line of text.
 fn text_response(code: StatusCode, text: &str) -> Response {
     let mut response = (code, format!("{text}\n")).into_response();
     response
@@ -284,7 +288,7 @@ mod tests {
         config: LiveConfig,
     }
 
-    /// A node with a silent seed stays in its bootstrap.
+    /// A node with an unresponsive seed stays in its bootstrap.
     async fn fixture(silent_seeds: usize) -> Fixture {
         let node = testing::start_replica(silent_seeds);
         let health = Health::new(node.handle.clone());
@@ -318,8 +322,8 @@ mod tests {
     }
 
     impl Fixture {
-        /// The status codes of `/ready`, `/started` and the readiness probe, and the word of
-        /// `/ready`.
+        /// Returns the status codes of `/ready`, `/started` and the readiness probe, and the body
+        /// of `/ready`.
         async fn probe_all(&self) -> (u16, u16, u16, String) {
             let local = tcp_peer("127.0.0.1");
             let (ready, text) = fetch(&self.router, local, "/ready").await;

@@ -1,6 +1,8 @@
-//! Gives log lines a priority in systemd's journal, which would otherwise show all of them alike.
+//! Adds priorities to log lines for the systemd journal, which would otherwise show all lines at
+//! the same level.
 //!
-//! The journal takes the number in front of a line, such as `<4>`, and does not store it. Elsewhere nothing is put there.
+//! The journal parses and strips a prefix such as `<4>`. No prefix is written to any other
+//! destination.
 
 use std::io::{self, Write};
 
@@ -12,13 +14,14 @@ use super::log_queue::LogQueue;
 /// Writes to the queue for standard error.
 #[derive(Clone, Debug)]
 pub struct JournalWriter {
-    /// Whether the journal reads it.
+    /// Whether standard error is connected to the journal.
     connected: bool,
     queue: LogQueue,
 }
 
 impl JournalWriter {
-    /// Finds out whether the journal reads standard error: systemd names the device and number of that stream.
+    /// Detects whether standard error goes to the journal. systemd passes the device and inode of
+    /// that stream in `JOURNAL_STREAM`.
     #[must_use]
     pub fn detect(queue: LogQueue) -> Self {
         let journal_stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
@@ -60,7 +63,7 @@ fn priority(level: Level) -> &'static str {
     }
 }
 
-/// One line, which arrives as a whole.
+/// Writes one line with its priority prefix.
 #[derive(Debug)]
 pub struct PrefixedLine<W> {
     inner: W,
@@ -72,7 +75,7 @@ impl<W: Write> Write for PrefixedLine<W> {
         if self.priority.is_empty() {
             return self.inner.write(line);
         }
-        // In one piece: other threads write lines, too.
+        // Use a single write, because other threads log concurrently.
         let prefixed = [self.priority.as_bytes(), line].concat();
         self.inner.write_all(&prefixed)?;
         self.priority = "";

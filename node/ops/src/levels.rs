@@ -1,28 +1,26 @@
-//! Decides which log lines are written: the configured filter, and temporary levels that operators
-//! set.
+//! Combines the configured log filter with temporary overrides that operators set.
 //!
-//! A filter has one level for everything and levels for targets; for each line, the longest matching
-//! target counts. Levels that an operator sets come before the configuration and are not written to any
-//! file.
+//! A filter has a default level and levels for targets. The longest matching target applies to a
+//! line. Overrides take precedence over the configuration, and are not persisted.
 //!
-//! The whole node was one crate once. Filters that name a part of it, such as `castor_node::services`, go on selecting the
-//! lines of this part alone, which now has the target `castor_services`. The same holds for the protocols in `castor_sso`.
+//! Legacy targets keep working: a filter for `castor_node::services` selects exactly the lines that
+//! now have the target `castor_services`. The same holds for the protocol modules of `castor_sso`.
 
 use std::collections::BTreeMap;
 
-/// Most targets with a temporary level.
+/// The maximum number of targets with an override.
 pub const MAX_OVERRIDES: usize = 64;
 
-/// The levels, from nothing to everything.
+/// The levels, from least to most verbose.
 pub const LEVELS: [&str; 6] = ["OFF", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"];
 
-/// The targets that are always shown. `castor_node` stands for the whole server.
+/// The targets that are always listed. `castor_node` stands for the whole server.
 const ALWAYS_LISTED: [&str; 3] = ["castor_node", "castor_proto", "castor_replication"];
 
-/// What was the crate of the whole server.
+/// The prefix of legacy targets.
 const LEGACY_CRATE: &str = "castor_node";
 
-/// The modules that `castor_node` had, and the targets of their lines today.
+/// Maps the legacy modules of `castor_node` to their current targets.
 const LEGACY_MODULES: [(&str, &str); 29] = [
     ("account", "castor_operators::account"),
     ("actuator", "castor_operators::actuator"),
@@ -55,45 +53,45 @@ const LEGACY_MODULES: [(&str, &str); 29] = [
     ("web", "castor_web"),
 ];
 
-/// The modules of `castor_sso` that are crates today.
+/// Maps the legacy protocol modules of `castor_sso` to their crates.
 const MOVED_PROTOCOLS: [(&str, &str); 3] = [
     ("castor_sso::cas", "castor_cas"),
     ("castor_sso::oidc", "castor_oidc_provider"),
     ("castor_sso::saml", "castor_saml_idp"),
 ];
 
-/// Too many targets have a temporary level.
+/// Too many targets have an override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{MAX_OVERRIDES} targets have a level of their own; give one back with configuredLevel null"
 )]
 pub struct TooManyOverridesError;
 
-/// The levels in force.
+/// The configured filter and its overrides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     configured: String,
-    /// Temporary levels by target; `None` is everything else.
+    /// Keyed by target. `None` is the default level.
     overrides: BTreeMap<Option<String>, &'static str>,
 }
 
 /// The level of one target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetLevel {
-    /// The target; `None` for everything else.
+    /// `None` for the default level.
     pub target: Option<String>,
-    /// The level that the target itself was given, by the configuration or temporarily.
+    /// The level set for exactly this target, by the configuration or an override.
     pub explicit: Option<&'static str>,
-    /// The level that counts.
+    /// The level that applies.
     pub effective: &'static str,
 }
 
-/// The name of a level, in upper or lower case.
+/// Parses the name of a level, ignoring case.
 pub fn parse_level(text: &str) -> Option<&'static str> {
     LEVELS.into_iter().find(|l| l.eq_ignore_ascii_case(text))
 }
 
-/// Whether a text can be the target of lines: a module path.
+/// Returns whether `text` is a module path, and so a valid target.
 pub fn is_target(text: &str) -> bool {
     let part = |part: &str| {
         let mut chars = part.chars();
@@ -105,7 +103,7 @@ pub fn is_target(text: &str) -> bool {
     text.len() <= 128 && text.split("::").all(part)
 }
 
-/// The target of today for one of `castor_node`.
+/// Returns the current target for a legacy target in `castor_node`.
 fn resolve_legacy_module(target: &str) -> Option<String> {
     let path = target.strip_prefix(LEGACY_CRATE)?.strip_prefix("::")?;
     let rest = |module: &str| {
@@ -113,13 +111,13 @@ fn resolve_legacy_module(target: &str) -> Option<String> {
         (rest.is_empty() || rest.starts_with("::")).then_some(rest)
     };
     let modules = LEGACY_MODULES.iter().rev();
-    // The deeper rooms of a room follow it.
+    // Search in reverse, because submodules follow their parent in the list.
     let mut candidates =
         modules.filter_map(|(module, current)| Some(format!("{current}{}", rest(module)?)));
     candidates.next()
 }
 
-/// The target of today for one of a protocol in `castor_sso`.
+/// Returns the current target for a legacy protocol target in `castor_sso`.
 fn resolve_moved_protocol(target: &str) -> Option<String> {
     MOVED_PROTOCOLS.iter().find_map(|(module, current)| {
         let rest = target.strip_prefix(module)?;
@@ -127,7 +125,7 @@ fn resolve_moved_protocol(target: &str) -> Option<String> {
     })
 }
 
-/// What was given for the nearest target, `None` for everything, and its level.
+/// Returns the most specific entry that matches `target`, with its level.
 fn longest_match<'a>(
     explicit: &'a BTreeMap<Option<String>, &'static str>,
     target: Option<&str>,
@@ -144,7 +142,6 @@ fn longest_match<'a>(
 }
 
 impl LogLevels {
-    /// Only the configured levels.
     pub(super) fn new(configured: &str) -> Self {
         Self {
             configured: configured.to_owned(),
@@ -152,7 +149,7 @@ impl LogLevels {
         }
     }
 
-    /// Takes a new configuration; if it has changed, the temporary levels are dropped.
+    /// Applies a configured filter. If it has changed, the overrides are dropped.
     pub(super) fn configure(&mut self, configured: &str) {
         if self.configured != configured {
             *self = Self::new(configured);
@@ -182,8 +179,7 @@ impl LogLevels {
         Ok(())
     }
 
-    /// The levels in the syntax of the filter's parser; when a target appears twice, the later
-    /// level counts.
+    /// Formats the levels as filter directives. If a target appears twice, the later level applies.
     pub(super) fn directives(&self) -> String {
         let explicit = self.explicit_levels();
         let added = self.effective_levels().into_iter();
@@ -200,7 +196,7 @@ impl LogLevels {
         text
     }
 
-    /// What was given, and what follows from it for modules that have moved.
+    /// Returns the explicit levels, and those that they imply for moved modules.
     fn effective_levels(&self) -> BTreeMap<Option<String>, &'static str> {
         let (explicit, inherited) = (self.explicit_levels(), self.with_legacy_modules());
         let mut result = inherited.clone();
@@ -216,7 +212,7 @@ impl LogLevels {
         result
     }
 
-    /// The same for the modules of `castor_node` alone.
+    /// Returns the explicit levels, and those implied by legacy targets in `castor_node`.
     fn with_legacy_modules(&self) -> BTreeMap<Option<String>, &'static str> {
         let explicit = self.explicit_levels();
         let names = explicit.keys().flatten();
@@ -232,7 +228,7 @@ impl LogLevels {
             .map(|(module, _)| format!("{LEGACY_CRATE}::{module}"));
         let mut result = BTreeMap::new();
         for target in modules.chain(legacy) {
-            // A level for the target of today counts more than one for its former name.
+            // A level for the current target takes precedence over one for its legacy name.
             if let Some(current) = resolve_legacy_module(&target)
                 && longest_match(&explicit, Some(&current)).is_none_or(|(names, _)| names.is_none())
                 && let Some((_, level)) = longest_match(&explicit, Some(&target))
@@ -244,7 +240,8 @@ impl LogLevels {
         result
     }
 
-    /// The level that each target was given; filters for spans and fields are left out.
+    /// Returns the levels set by the configuration or an override. Span and field filters are
+    /// ignored.
     fn explicit_levels(&self) -> BTreeMap<Option<String>, &'static str> {
         let mut explicit = BTreeMap::new();
         for part in self.configured.split(',') {
@@ -262,7 +259,7 @@ impl LogLevels {
         explicit
     }
 
-    /// The level of a target, or of everything else.
+    /// Returns the level of a target, or the default level for `None`.
     pub fn level_for(&self, target: Option<&str>) -> TargetLevel {
         let current = target.and_then(resolve_legacy_module);
         let resolved = self.effective_levels();
@@ -277,7 +274,8 @@ impl LogLevels {
         }
     }
 
-    /// First everything else, then our own crates and every target that was given a level.
+    /// Returns the default level, followed by Castor's crates and every target with an explicit
+    /// level.
     pub fn all(&self) -> Vec<TargetLevel> {
         let mut targets: Vec<String> = self.explicit_levels().into_keys().flatten().collect();
         targets.extend(ALWAYS_LISTED.map(str::to_owned));

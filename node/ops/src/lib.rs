@@ -1,11 +1,11 @@
-//! What operators see of a node and steer: health, metrics, logs, audit, start and stop; and how it accepts connections
-//! and calls others.
+//! The operational parts of a node: health, metrics, logging, audit, startup and shutdown, and its
+//! HTTP server and client.
 //!
-//! - [`outbound`]: requests to applications
-//! - [`server`]: accepts connections and limits their number, size and time
+//! - [`outbound`]: sends requests to services
+//! - [`server`]: accepts connections and limits their number, size and duration
 //!
-//! `metrics`, `degraded`, `logging` and `audit` may be called from every module and call none
-//! themselves.
+//! `metrics`, `degraded`, `logging` and `audit` may be called from every module, and call no other
+//! module themselves.
 
 pub mod audit;
 pub mod capacity;

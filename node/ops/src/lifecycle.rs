@@ -1,9 +1,9 @@
-//! Signals and the service manager: start, reload, drain, immediate stop.
+//! Handles signals and notifies the service manager.
 //!
-//! SIGTERM and SIGINT drain the node: it reports that it is not ready, finishes open requests, sends
-//! its peers what they lack, and closes its listeners last. A second signal stops it at once. SIGHUP
-//! and changed files cause a reload. The service manager is told of each step, and its watchdog gets
-//! a signal as long as the runtime works.
+//! SIGTERM and SIGINT drain the node: it reports that it is not ready, finishes open requests,
+//! sends pending changes to its peers, and closes its listeners last. A second signal stops it
+//! immediately. SIGHUP and changed files cause a reload. The service manager is notified of each
+//! step, and its watchdog is fed as long as the runtime is responsive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use super::reload::{Reloader, WatchGuard};
 /// Why the node stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// A signal asked for it: drain first.
+    /// A signal requested a graceful stop.
     Drain,
-    /// A part that the node needs has ended.
+    /// An essential task has ended.
     Failed,
 }
 
@@ -38,11 +38,11 @@ impl std::fmt::Debug for Signals {
 }
 
 impl Signals {
-    /// Takes over SIGTERM, SIGINT and SIGHUP, which from now on do not end the process.
+    /// Installs handlers for SIGTERM, SIGINT and SIGHUP, which then no longer end the process.
     ///
     /// # Errors
     ///
-    /// When the system refuses.
+    /// Fails if a handler cannot be installed.
     pub fn listen() -> std::io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -62,7 +62,8 @@ impl Signals {
     }
 }
 
-/// Changed files, watched as long as this is kept, and changed settings of the cluster.
+/// Changes of files and cluster settings that cause a reload. Files are watched until this is
+/// dropped.
 #[derive(Debug)]
 pub struct ReloadTriggers {
     cluster_settings: watch::Receiver<()>,
@@ -71,8 +72,8 @@ pub struct ReloadTriggers {
 }
 
 impl ReloadTriggers {
-    /// Starts to watch; where the system does not allow it, only SIGHUP reloads. `shares` says when settings of the
-    /// cluster have changed.
+    /// Starts to watch files and cluster settings. If files cannot be watched, they are reloaded
+    /// only on SIGHUP.
     pub fn watch(reloader: &Reloader, cluster_settings: watch::Receiver<()>) -> Self {
         match reloader.watch() {
             Ok((watch, file_events)) => Self {
@@ -94,8 +95,8 @@ impl ReloadTriggers {
     }
 }
 
-/// Runs until the node must stop; reloads on SIGHUP and on `changes`. `failed` completes when
-/// a part that the node needs has ended; `on_hangup` runs at each SIGHUP in addition to the reload.
+/// Runs until the node must stop, and reloads on SIGHUP and on `triggers`. `failed` completes when
+/// an essential task has ended. `on_hangup` runs at each SIGHUP in addition to the reload.
 pub async fn run_until_stop(
     signals: &mut Signals,
     reloader: Arc<Reloader>,
@@ -104,8 +105,8 @@ pub async fn run_until_stop(
     failed: impl Future<Output = ()>,
 ) -> StopReason {
     let mut failed = std::pin::pin!(failed);
-    // In a task of its own, because a reload may hang on a slow disk and the node must still be
-    // able to stop. There is one reload at a time; all requests meanwhile lead to one more.
+    // Reload in a separate task, because it may hang on a slow disk and the node must still be able
+    // to stop. Triggers that arrive during a reload are coalesced into one more.
     let mut reloads = JoinSet::new();
     let mut reload_pending = false;
     loop {
@@ -142,17 +143,17 @@ async fn reload(reloader: Arc<Reloader>) {
     notify_systemd(&[NotifyState::Ready]);
 }
 
-/// Tells the service manager that the listeners are bound.
+/// Notifies the service manager that the listeners are bound.
 pub fn notify_ready() {
     notify_systemd(&[NotifyState::Ready]);
 }
 
-/// Tells the service manager what the node is doing.
+/// Sends a status line to the service manager.
 pub fn notify_status(status: &str) {
     notify_systemd(&[NotifyState::Status(status)]);
 }
 
-/// Tells the service manager that the node stops.
+/// Notifies the service manager that the node is stopping.
 pub fn notify_stopping() {
     notify_systemd(&[NotifyState::Stopping]);
 }
@@ -168,7 +169,7 @@ fn notify_systemd(states: &[NotifyState<'_>]) {
     let _ = sd_notify::notify(states);
 }
 
-/// Signals the service manager's watchdog, if there is one, as long as the runtime works.
+/// Feeds the service manager's watchdog, if there is one, as long as the runtime is responsive.
 pub async fn feed_watchdog() {
     let Some(timeout) = sd_notify::watchdog_enabled() else {
         return std::future::pending().await;

@@ -1,8 +1,9 @@
 //! Writes the fields of spans directly as JSON.
 //!
-//! Every request has a span, and hardly any request writes a line. The library's own formatter
-//! collects the fields in a map, and parses its own JSON when a field is added: more work than all
-//! other logging of a request. A field that is recorded twice appears twice, and the last one counts.
+//! Every request has a span, but few requests log a line. The library's formatter collects the
+//! fields in a map, and parses its own JSON whenever a field is added, which costs more than all
+//! other logging of a request. Here, a field that is recorded twice appears twice, and the last
+//! value applies.
 
 use std::fmt::{self, Debug};
 
@@ -25,7 +26,8 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         mut writer: Writer<'writer>,
         fields: R,
     ) -> fmt::Result {
-        // Written in one piece, because the text behind the writer would grow many times.
+        // Build the object first, because the writer's buffer would otherwise be reallocated many
+        // times.
         let mut object = String::with_capacity(256);
         object.push('{');
         fields.record(&mut JsonVisitor { out: &mut object });
@@ -54,7 +56,7 @@ struct JsonVisitor<'a> {
 }
 
 impl JsonVisitor<'_> {
-    /// Writes a key, and returns where its value goes.
+    /// Writes a key, and returns the buffer for its value.
     fn write_key(&mut self, field: &Field) -> &mut String {
         if !self.out.ends_with('{') {
             self.out.push(',');
@@ -104,7 +106,7 @@ impl Visit for JsonVisitor<'_> {
     }
 }
 
-/// Whether a JSON string cannot have this byte as it is.
+/// Returns whether a byte must be escaped in a JSON string.
 pub(crate) fn needs_escape(byte: u8) -> bool {
     (byte < b' ') | (byte == b'"') | (byte == b'\\')
 }

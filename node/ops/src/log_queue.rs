@@ -1,4 +1,4 @@
-//! Writes log lines on a thread of their own, so that nothing waits for a full pipe or a slow disk.
+//! Writes log lines on a separate thread, so that no caller blocks on a full pipe or a slow disk.
 //!
 //! Lines that do not fit into the queue are dropped and counted.
 
@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use prometheus::IntCounter;
 
-/// Most lines that wait, and most bytes in them.
 const MAX_QUEUED_LINES: usize = 8_192;
 const MAX_QUEUED_BYTES: usize = 2 << 20;
 
@@ -31,7 +30,7 @@ impl LogQueue {
     /// Starts the thread that writes to `output`.
     ///
     /// # Errors
-    /// The system refuses a thread.
+    /// Fails if the thread cannot be started.
     pub fn start(output: impl Write + Send + 'static) -> io::Result<Self> {
         let dropped = IntCounter::new(
             "castor_log_dropped_total",
@@ -50,12 +49,12 @@ impl LogQueue {
         })
     }
 
-    /// The counter of dropped lines.
+    /// Returns the counter of dropped lines.
     pub fn dropped(&self) -> &IntCounter {
         &self.dropped
     }
 
-    /// Waits at most `limit` until all lines so far are written. Returns whether they are.
+    /// Waits up to `timeout` for the queued lines to be written, and returns whether they were.
     pub fn drain(&self, timeout: Duration) -> bool {
         let (done, written) = mpsc::sync_channel(1);
         self.messages.try_send(LogMessage::Flush(done)).is_ok()
@@ -102,7 +101,7 @@ fn write_lines(
                     tracing::warn!(lines, "log lines were dropped");
                 }
             }
-            // Whoever waited may have given up.
+            // The receiver may have timed out.
             LogMessage::Flush(done) => drop(done.send(())),
         }
     }

@@ -33,7 +33,7 @@ pub enum LoggingError {
     /// The level does not parse.
     #[error("log.level: {0}")]
     Level(String),
-    /// Too many targets have a level of their own.
+    /// Too many targets have an override.
     #[error(transparent)]
     TooManyOverrides(#[from] TooManyOverridesError),
 }
@@ -50,7 +50,7 @@ pub struct Logging {
 ///
 /// # Errors
 ///
-/// When it was started before, or the level does not parse.
+/// Fails if logging is already started, or the level is invalid.
 pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
     let (filter, handle) = reload::Layer::new(parse_filter(&config.level.0)?);
     let queue = LogQueue::start(std::io::stderr())?;
@@ -67,7 +67,7 @@ pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
     })
 }
 
-/// The layer that writes lines in a format.
+/// Builds the layer that writes lines in `format`.
 pub fn format_layer<S, W>(format: LogFormat, writer: W) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: tracing::Subscriber + for<'span> LookupSpan<'span>,
@@ -89,17 +89,16 @@ where
 }
 
 impl Logging {
-    /// The lines that wait to be written.
+    /// Returns the queue of unwritten lines.
     pub fn queue(&self) -> &LogQueue {
         &self.queue
     }
 
-    /// Writes lines of the configured `level` from now on. Temporary levels that operators have set stay as
-    /// long as the configured level stays the same.
+    /// Applies the configured `level`. Overrides are kept unless it has changed.
     ///
     /// # Errors
     ///
-    /// When the level does not parse; the old one stays.
+    /// Fails if the level is invalid. The old one then stays.
     pub fn set_level(&self, level: &LogLevel) -> Result<(), LoggingError> {
         let mut levels = self.lock_levels();
         let mut next = levels.clone();
@@ -107,17 +106,17 @@ impl Logging {
         self.reload(&mut levels, next)
     }
 
-    /// The levels in force.
+    /// Returns the current levels.
     pub fn levels(&self) -> LogLevels {
         self.lock_levels().clone()
     }
 
-    /// Sets a temporary level for a target, or for everything else with `None`, until the process
-    /// ends or `log.level` changes; without a level, the configured one counts again.
+    /// Overrides the level of a target, or the default level for `None`, until the process ends or
+    /// `log.level` changes. A `level` of `None` removes the override.
     ///
     /// # Errors
     ///
-    /// Too many targets have a temporary level.
+    /// Fails if too many targets have an override.
     pub fn set_override(
         &self,
         target: Option<&str>,

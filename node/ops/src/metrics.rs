@@ -13,30 +13,30 @@ use super::degraded::DegradedState;
 
 static REVISION: OnceLock<&str> = OnceLock::new();
 
-/// Sets the revision that the program was built from. The program passes it in, because this library would otherwise be
-/// compiled again for each commit.
+/// Sets the revision of the build. The binary passes it in, because this library would otherwise be
+/// recompiled for each commit.
 pub fn set_revision(revision: &'static str) {
     let _ = REVISION.set(revision);
 }
 
-/// The revision that the program was built from, if the build named one.
+/// Returns the revision of the build, or `unknown`.
 pub fn revision() -> &'static str {
     REVISION.get().copied().unwrap_or("unknown")
 }
 
 static BUILD: OnceLock<&str> = OnceLock::new();
 
-/// Says that a profile of the program has optimised it. The program passes it in, as it does its revision.
+/// Records that the binary was built with profile-guided optimization.
 pub fn mark_profiled_build() {
     let _ = BUILD.set("profiled");
 }
 
-/// `profiled` or `plain`. Both builds of a revision are the same release.
+/// Returns `profiled` or `plain`. Both builds of a revision are the same release.
 pub fn build_kind() -> &'static str {
     BUILD.get().copied().unwrap_or("plain")
 }
 
-/// Version of the program.
+/// The version of Castor.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The registry, and the metrics of the process.
@@ -47,13 +47,13 @@ pub struct Metrics {
     pub ready: IntGauge,
     /// 1 if the last reload succeeded, 0 if it refused something.
     pub reload_success: IntGauge,
-    /// What was left out because it is wrong.
+    /// The files that were skipped because they are invalid.
     pub degraded: DegradedState,
     /// Expiry time of each certificate.
     pub certificate_expiry: GaugeVec,
-    /// When the first metadata of a SAML application ends; 0 if none does.
+    /// The earliest expiry of SP metadata, or 0 if none expires.
     pub saml_metadata_expiry: Gauge,
-    /// When the server that has not answered for longest last gave its metadata; 0 if there is none.
+    /// The time of the last response of the stalest metadata server, or 0 if there is none.
     pub saml_metadata_fetched: Gauge,
     /// Attempts to fetch metadata.
     pub saml_metadata_fetches: IntCounterVec,
@@ -68,11 +68,11 @@ impl std::fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// A registry with the metrics of the process; `wire` is the newest wire version it speaks.
+    /// Creates a registry with the process metrics. `wire` is the newest supported wire version.
     ///
     /// # Errors
     ///
-    /// When a metric is malformed, which the tests rule out.
+    /// Fails if a metric is malformed, which the tests rule out.
     pub fn new(wire: u16) -> prometheus::Result<Self> {
         let registry = Registry::new();
         let process = prometheus::process_collector::ProcessCollector::for_self();
@@ -146,16 +146,16 @@ impl Metrics {
         })
     }
 
-    /// The registry, for the metrics of other modules.
+    /// Returns the registry, in which other modules register their metrics.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Everything, in Prometheus' text format.
+    /// Encodes all metrics in the Prometheus text format.
     ///
     /// # Errors
     ///
-    /// When a metric cannot be printed.
+    /// Fails if a metric cannot be encoded.
     pub fn encode(&self) -> prometheus::Result<String> {
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }

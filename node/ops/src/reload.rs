@@ -1,9 +1,9 @@
-//! Takes changed files without a restart: on SIGHUP, or when a watched file changes.
+//! Reloads files without a restart, on SIGHUP or when a watched file changes.
 //!
-//! Each reloadable part is registered with its files. A reload tries all parts. A part with a mistake is
-//! not taken: the mistake is logged with its file and line and appears in the status as `degraded`, and
-//! `castor_config_reload_success` is 0 until a reload takes everything. This file does not know what the
-//! parts are, nor how much of a part a mistake affects.
+//! Each reloadable component is registered with its files, and a reload tries all of them. If one
+//! fails, the error is logged with its file and line and appears in the status as `degraded`.
+//! `castor_config_reload_success` then stays 0 until a reload succeeds completely. Each component
+//! decides how much of its content an error invalidates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -17,14 +17,14 @@ use tokio::sync::mpsc;
 
 use super::metrics::Metrics;
 
-/// How long to wait for further changes after one: editors and package managers write in several
+/// How long to wait for further changes, because editors and package managers write in several
 /// steps.
 const DEBOUNCE: Duration = Duration::from_millis(300);
-/// How often the node looks whether the watched folders are still the same ones. A folder that was made anew, and a mount that has
-/// come or gone, cause no event.
+/// How often to check whether a watched folder has been replaced. Recreating a folder, mounting and
+/// unmounting cause no event.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Parts whose valid entries take effect although others have mistakes.
+/// Components whose valid entries take effect even if other entries are invalid.
 const PARTIALLY_LOADED: [&str; 3] = ["users", "services", "attributes"];
 
 type ReloadFn = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
@@ -34,7 +34,7 @@ struct Reloadable {
     reload: ReloadFn,
 }
 
-/// Everything that can be reloaded.
+/// The registry of reloadable components.
 pub struct Reloader {
     items: Vec<Reloadable>,
     watched: WatchedPaths,
@@ -45,7 +45,7 @@ pub struct Reloader {
 #[derive(Clone, Default)]
 struct WatchedPaths {
     fixed: BTreeSet<PathBuf>,
-    /// Those that a reload may change.
+    /// Functions that return paths which a reload may change.
     dynamic: Vec<Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>>,
 }
 
@@ -57,7 +57,7 @@ impl std::fmt::Debug for Reloader {
 }
 
 impl Reloader {
-    /// Without any parts.
+    /// Creates an empty registry.
     pub fn new(metrics: &Metrics) -> Self {
         Self {
             items: Vec::new(),
@@ -66,8 +66,8 @@ impl Reloader {
         }
     }
 
-    /// Registers a part: when one of `paths`, files or folders, changes, `reload` reads it again. `reload`
-    /// may block; its error is one line that names the file, the line and how to correct it.
+    /// Registers a component whose `reload` is called when one of `paths` (files or folders)
+    /// changes. `reload` may block. Its error should name the file, the line and the remedy.
     pub fn add(
         &mut self,
         name: &'static str,
@@ -81,12 +81,12 @@ impl Reloader {
         });
     }
 
-    /// Watches the files that `named` returns, also after a reload has changed them.
+    /// Also watches the paths that `dynamic` returns, which may change with each reload.
     pub fn watch_dynamic(&mut self, dynamic: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static) {
         self.watched.dynamic.push(Arc::new(dynamic));
     }
 
-    /// Reloads everything; blocks while files are read. Returns whether every part was taken.
+    /// Reloads all components, and returns whether all succeeded. Blocks on file I/O.
     pub fn reload(&self) -> bool {
         let failures = self
             .items
@@ -100,14 +100,14 @@ impl Reloader {
         failures == 0
     }
 
-    /// Reloads one part; blocks as [`Self::reload`] does.
+    /// Reloads one component. Blocks on file I/O.
     pub fn reload_only(&self, name: &str) {
         for item in self.items.iter().filter(|item| item.name == name) {
             self.reload_item(item);
         }
     }
 
-    /// Returns whether the part was taken.
+    /// Returns whether the reload succeeded.
     fn reload_item(&self, item: &Reloadable) -> bool {
         match (item.reload)() {
             Ok(()) => {
@@ -121,7 +121,7 @@ impl Reloader {
         }
     }
 
-    /// Notes the mistake of a part that was not taken.
+    /// Logs the error of a component, and marks the node as degraded.
     pub fn report_error(&self, name: &'static str, message: String) {
         if PARTIALLY_LOADED.contains(&name) {
             // Log reference: files/refused-entries | The users file, an attribute file or a service definition has an error. The valid
@@ -139,11 +139,11 @@ impl Reloader {
         self.metrics.reload_success.set(0);
     }
 
-    /// Watches the files; the channel gets a message once changes have settled.
+    /// Watches the files. The channel receives a message after each burst of changes.
     ///
     /// # Errors
     ///
-    /// When the system does not allow watching; SIGHUP still works.
+    /// Fails if the system does not allow watching. SIGHUP still works.
     pub fn watch(&self) -> notify::Result<(WatchGuard, mpsc::Receiver<()>)> {
         let (raw_sender, mut raw) = mpsc::channel(1);
         let watcher = self.watched.watch(&raw_sender)?;
@@ -169,7 +169,7 @@ impl Reloader {
 }
 
 impl WatchedPaths {
-    /// Watches them as they are at this moment.
+    /// Creates a watcher for the current paths.
     fn watch(&self, changed: &mpsc::Sender<()>) -> notify::Result<notify::RecommendedWatcher> {
         let (paths, changed) = (self.resolve_paths(), changed.clone());
         let mut watcher = notify::recommended_watcher(move |event: notify::Result<_>| {
@@ -188,7 +188,7 @@ impl WatchedPaths {
         Ok(watcher)
     }
 
-    /// Watches anew whenever another folder is in the place of a watched one, or a reload has named other files.
+    /// Recreates the watcher whenever a watched folder is replaced or the set of paths changes.
     async fn poll_for_replacement(
         self,
         mut watcher: notify::RecommendedWatcher,
@@ -212,8 +212,8 @@ impl WatchedPaths {
         }
     }
 
-    /// What is watched, and which folders are there, by device and number. A file system that does not answer holds up
-    /// nothing else.
+    /// Returns the watched paths, and the device and inode of each folder. Runs on a blocking
+    /// thread, because a file system may hang.
     async fn identities(self) -> (BTreeSet<PathBuf>, Vec<Option<(u64, u64)>>) {
         let job = tokio::task::spawn_blocking(move || {
             let folders = self.folders().into_keys();
@@ -226,9 +226,9 @@ impl WatchedPaths {
         job.await.unwrap_or_default()
     }
 
-    /// The watched files and folders, and the targets of symbolic links, at this moment. They are
-    /// looked up once, because a folder may also contain a file that changes constantly, such as a
-    /// growing audit record.
+    /// Returns the watched paths and the targets of their symbolic links. This is done once per
+    /// watcher and not per event, because a folder may also contain a file that changes constantly,
+    /// such as the audit log.
     fn resolve_paths(&self) -> BTreeSet<PathBuf> {
         let dynamic = self.dynamic.iter().flat_map(|dynamic| dynamic());
         let mut paths: BTreeSet<PathBuf> = self.fixed.iter().cloned().chain(dynamic).collect();
@@ -238,8 +238,8 @@ impl WatchedPaths {
         paths
     }
 
-    /// Folders to watch: a file is watched through its folder, because it is often replaced by
-    /// renaming; a folder is watched with everything below it.
+    /// Returns the folders to watch. A file is watched through its parent, because it is often
+    /// replaced by renaming. A folder is watched recursively.
     fn folders(&self) -> BTreeMap<PathBuf, RecursiveMode> {
         let mut folders = BTreeMap::new();
         for watched in self.resolve_paths() {
@@ -258,7 +258,7 @@ impl WatchedPaths {
     }
 }
 
-/// Watches until it is dropped.
+/// Stops the watching when dropped.
 pub struct WatchGuard([tokio::task::JoinHandle<()>; 2]);
 
 impl std::fmt::Debug for WatchGuard {
@@ -283,8 +283,8 @@ fn is_relevant(event: &notify::Event, paths: &BTreeSet<PathBuf>) -> bool {
     changed.any(|changed| paths.iter().any(|watched| affects_path(changed, watched)))
 }
 
-/// Whether `changed` is `place`, a visible file in it or in a folder below it, or the symbolic link with which container
-/// platforms replace all files of a folder at once.
+/// Returns whether `changed` is `watched`, a non-hidden file below it, or the symbolic link with
+/// which container platforms replace all files of a folder at once.
 fn affects_path(changed: &Path, watched: &Path) -> bool {
     let changed = changed.strip_prefix("./").unwrap_or(changed);
     let name = changed.file_name().unwrap_or_default().to_string_lossy();
@@ -419,7 +419,7 @@ mod tests {
         std::fs::write(&first, "1").unwrap();
         expect_event().await;
         *dynamic.lock().unwrap() = second.clone();
-        // The node says so when it has begun to watch the other file.
+        // Switching the watcher to the other file also sends an event.
         expect_event().await;
         std::fs::write(&second, "2").unwrap();
         expect_event().await;

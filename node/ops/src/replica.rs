@@ -1,6 +1,5 @@
-//! The words with which health and status describe this node's replica.
-//!
-//! The facts come from replication. No personal data.
+//! Converts the state of the replication engine to the status that the API reports. It contains no
+//! personal data.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ use castor_replication::engine::{self, MfaQuorum, PeerStatus};
 
 use super::metrics::{VERSION, build_kind, revision};
 
-/// The word for a readiness, in answers and lists.
+/// Returns the name of a readiness state in responses and lists.
 pub fn readiness_label(readiness: Readiness) -> &'static str {
     match readiness {
         Readiness::Bootstrapping => "bootstrapping",
@@ -26,11 +25,11 @@ pub fn readiness_label(readiness: Readiness) -> &'static str {
     }
 }
 
-/// The status of this node and its peers.
+/// Returns the status of this node and its peers.
 pub async fn status(handle: &ReplicationHandle, readiness: Readiness) -> NodeStatus {
     match handle.status().await {
         Ok(status) => build_status(handle, readiness, &status),
-        // The node is overloaded or about to exit: say so instead of waiting.
+        // The node is overloaded or about to exit. Report that instead of waiting.
         Err(error) => NodeStatus {
             node: handle.node().to_string(),
             state: readiness_label(readiness).to_owned(),
@@ -112,7 +111,7 @@ fn unreachable_seeds(handle: &ReplicationHandle) -> Vec<UnreachableSeedInfo> {
     seeds.collect()
 }
 
-/// The peers' links come by gossip. This node's own are more recent than its note.
+/// The peers' links come from gossip. This node's own come from the engine, which is more current.
 fn links_by_node(
     handle: &ReplicationHandle,
     status: &engine::EngineStatus,

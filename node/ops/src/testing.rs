@@ -1,6 +1,7 @@
 //! A real replica for tests: the engine and its driver, on a network without other nodes.
 //!
-//! It is always compiled: with a feature for tests, every build would have this crate twice.
+//! The module is always compiled, because a test feature would make every build compile this crate
+//! twice.
 
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "only tests use it")]
 
@@ -42,7 +43,7 @@ impl TestReplica {
     }
 }
 
-/// Starts `cas1`; with silent seeds it waits for them.
+/// Starts `cas1`. It waits for `silent_seeds` seeds that never respond.
 pub fn start_replica(silent_seeds: usize) -> TestReplica {
     let metrics = Metrics::new(1).unwrap();
     let key = ClusterKey::new(KeyId(7), Zeroizing::new([9; 32]), 1_700_000_000_000);

@@ -4,7 +4,7 @@ use castor_api::status::{BlockedChange, VoterListStatus};
 use castor_proto::ids::NodeName;
 use castor_replication::engine::{VoterChangeBlocked, VoterStatus};
 
-/// Converts the engine's view.
+/// Converts the engine's voter status to the API type.
 pub fn describe(status: &VoterStatus) -> VoterListStatus {
     VoterListStatus {
         names: status

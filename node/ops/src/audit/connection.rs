@@ -18,17 +18,18 @@ use crate::outbound::load_root_store;
 use castor_config::pem;
 use castor_config::types::HostPort;
 
-/// Time to connect to one address, and for each step of the handshake.
+/// Applies to each address, and to each step of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the collector may leave data unconfirmed, or take none, before the connection counts as lost.
+/// The connection is considered lost if the collector neither acknowledges nor accepts data for
+/// this long.
 pub(super) const ACK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Most pieces that are read at one look. A collector has nothing to say but messages of TLS.
+/// Limits the reads of one liveness check. A collector sends nothing but TLS control messages.
 const MAX_DRAIN_READS: usize = 64;
 
 /// A collector and how to reach it.
 pub(super) struct Collector {
     pub(super) address: HostPort,
-    /// The configuration with its files, for TLS.
+    /// The configuration that names the TLS files, if TLS is used.
     pub(super) tls: Option<Box<castor_config::AuditConfig>>,
     /// Name of this node.
     pub(super) host: String,
@@ -41,7 +42,7 @@ impl fmt::Display for Collector {
 }
 
 impl Collector {
-    /// Reads the files for TLS, without connecting.
+    /// Reads the TLS files without connecting.
     pub(super) fn check_tls_files(&self) -> io::Result<()> {
         self.tls.as_deref().map(tls_config).transpose().map(drop)
     }
@@ -82,7 +83,7 @@ impl Collector {
         ))))
     }
 
-    /// An event with its length in front, as both RFCs have it.
+    /// Frames an event with octet counting, as both RFCs specify.
     pub(super) fn frame(&self, sequence: u32, json: &str) -> Vec<u8> {
         let data = format!("[meta sequenceId=\"{sequence}\"]");
         let event: Value = serde_json::from_str(json).unwrap_or_default();
@@ -91,7 +92,6 @@ impl Collector {
     }
 }
 
-/// What TLS needs, from the files of the configuration.
 fn tls_config(config: &castor_config::AuditConfig) -> io::Result<ClientConfig> {
     let roots = load_root_store(config.ca_file.as_deref()).map_err(|error| {
         let message = error.to_string();
@@ -116,14 +116,14 @@ fn tls_config(config: &castor_config::AuditConfig) -> io::Result<ClientConfig> {
     client_config.map_err(|error| file_error("certificate", certificate, error.to_string()))
 }
 
-/// A connection.
 pub(super) enum CollectorConnection {
     Plain(TcpStream),
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 impl CollectorConnection {
-    /// Whether the collector still listens. An error of the kind `UnexpectedEof` says that it has closed the connection.
+    /// Checks that the connection is still open. `UnexpectedEof` means that the collector has
+    /// closed it.
     pub(super) fn check_alive(&mut self) -> io::Result<()> {
         self.socket().set_nonblocking(true)?;
         let result = self.discard_input();

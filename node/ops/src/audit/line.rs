@@ -10,7 +10,7 @@ use super::{AuditEvent, AuditOrigin};
 use crate::log_fields::needs_escape;
 use castor_proto::text::all_bytes;
 
-/// Longest `who` and `what`, in characters: a stranger may have typed them.
+/// `who` and `what` may contain untrusted input, so their length is limited.
 const MAX_WHO_CHARS: usize = 256;
 const MAX_WHAT_CHARS: usize = 2048;
 
@@ -29,12 +29,12 @@ impl StaticFields {
     }
 }
 
-/// `who` as it is recorded.
+/// Truncates and masks `who` as in the audit log.
 pub(super) fn sanitize_who(who: &str) -> String {
     mask_tickets(&truncate(who, MAX_WHO_CHARS))
 }
 
-/// The event as one line, without the newline. A refusal has some fields more.
+/// Formats an event as one line, without the newline. A refusal has additional fields.
 pub(super) fn format_event(
     event: &AuditEvent,
     refusal: Option<&RecentRefusal>,
@@ -67,7 +67,7 @@ pub(super) fn format_event(
     String::from_utf8(line.0).unwrap_or_default()
 }
 
-/// The action and the time of an event that was written before.
+/// Extracts the action and the time from a serialized event.
 pub(super) fn action_and_time(event: &serde_json::Value) -> (&str, jiff::Timestamp) {
     let text = |key: &str| event[key].as_str().unwrap_or_default();
     (text("action"), text("when").parse().unwrap_or_default())
@@ -89,7 +89,7 @@ impl JsonLine {
         }
     }
 
-    /// A member whose value never has to be escaped.
+    /// Writes a member whose value never needs escaping.
     fn write_unescaped(&mut self, key: &str, value: impl Display) {
         let _ = write!(self.0, "{key}\"{value}\"");
     }
@@ -112,7 +112,8 @@ impl JsonLine {
 
     fn write_refusal(&mut self, refusal: &RecentRefusal) {
         let details = &refusal.details;
-        // Whoever counts the lines with a reason counts refusals.
+        // Release decisions get no `reason`, so that counting the lines with a reason counts
+        // refusals.
         if !details.decisions.is_empty() {
             self.0.extend_from_slice(b",\"decisions\":");
             let _ = serde_json::to_writer(&mut self.0, &details.decisions);
@@ -137,7 +138,7 @@ impl JsonLine {
 }
 
 pub(super) fn truncate(text: &str, max_chars: usize) -> Cow<'_, str> {
-    // Most texts need no count: they have fewer bytes than the limit.
+    // Fast path: a string has no more characters than bytes.
     if text.len() <= max_chars {
         return Cow::Borrowed(text);
     }
@@ -149,14 +150,14 @@ pub(super) fn truncate(text: &str, max_chars: usize) -> Cow<'_, str> {
 
 const TICKET_PREFIXES: [&str; 6] = ["PGTIOU-", "PGT-", "TGT-", "TST-", "ST-", "PT-"];
 
-/// `text` with every ticket id in it masked: `TGT-3-*****abc`.
+/// Masks every ticket id in `text`: `TGT-3-*****abc`.
 pub fn mask_tickets(text: &str) -> String {
     mask(text).into_owned()
 }
 
 fn mask(text: &str) -> Cow<'_, str> {
     let mut out = String::new();
-    // The text before `kept` is in `out` already.
+    // The text before `copied` is already in `out`.
     let mut copied = 0;
     // Every ticket prefix begins with one of these letters.
     for index in memchr::memchr3_iter(b'P', b'T', b'S', text.as_bytes()) {
@@ -176,14 +177,13 @@ fn mask(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether a word can begin after this text.
+/// Returns whether a word can begin after this text.
 fn is_word_boundary(before: &str) -> bool {
     let last = before.bytes().next_back();
     !last.is_some_and(|byte| byte.is_ascii_alphanumeric()) || ends_in_escape(before)
 }
 
-/// Whether the text ends in a percent-encoded byte, even one that was encoded twice: a word can
-/// begin after it.
+/// Returns whether the text ends in a percent-encoded byte, which may be encoded several times.
 fn ends_in_escape(text: &str) -> bool {
     let Some((mut before, digits)) = text.as_bytes().split_last_chunk::<2>() else {
         return false;
@@ -194,7 +194,7 @@ fn ends_in_escape(text: &str) -> bool {
     before.ends_with(b"%") && digits.iter().all(u8::is_ascii_hexdigit)
 }
 
-/// A ticket id at the beginning of `text`: its masked form and what follows.
+/// If `text` begins with a ticket id, returns its masked form and the rest of the text.
 fn mask_leading_ticket(text: &str) -> Option<(String, &str)> {
     let prefix = TICKET_PREFIXES
         .iter()
@@ -208,7 +208,7 @@ fn mask_leading_ticket(text: &str) -> Option<(String, &str)> {
         return None;
     }
     let tail = match secret.len() {
-        // So short an id would be almost complete.
+        // The tail would reveal too much of such a short id.
         0..=8 => "",
         length => secret.get(length - 3..).unwrap_or_default(),
     };

@@ -1,10 +1,11 @@
-//! The audit record, with the action names that CAS operators know.
+//! The audit log, with the action names that CAS operators know.
 //!
-//! [`Audit::record`] never waits: events go through a bounded queue to one thread that writes them,
-//! and an event that finds the queue full is dropped and counted. Ticket ids are masked here in any
-//! case, even when the caller forgot to. The modules that record events decide what they mean.
+//! [`Audit::record`] never blocks: events pass through a bounded queue to a writer thread, and are
+//! dropped and counted if the queue is full. Ticket ids are always masked here, even if the caller
+//! has not done so.
 //!
-//! A changed configuration gets a thread and a queue of its own. It begins with what the earlier output has left.
+//! A configuration change starts a new thread with its own queue. It first writes the events that
+//! the previous output could not deliver.
 
 mod connection;
 mod line;
@@ -35,19 +36,19 @@ pub use line::mask_tickets;
 pub use recent::{MAX_RECENT_EVENTS, RecentEvent};
 pub use refusal::{RecentRefusal, RefusalDetails, RefusalReason, reference};
 
-/// Declares the actions, each with its name in the record.
+/// Declares the actions, each with its name in the audit log.
 macro_rules! actions {
     ($($(#[doc = $doc:literal])+ $Action:ident = $name:literal,)+) => {
-        /// What was done.
+        /// The type of an audit event.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum AuditAction { $($(#[doc = $doc])+ $Action,)+ }
 
         impl AuditAction {
-            /// Every action, with a sentence about it.
+            /// Every action, with its description.
             pub const ALL: &'static [(Self, &'static str)] =
                 &[$((Self::$Action, concat!($($doc),+)),)+];
 
-            /// The name in the record and in metrics.
+            /// Returns the name used in the audit log and in metrics.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$Action => $name,)+ }
             }
@@ -270,7 +271,7 @@ actions! {
     ThrottlesCleared = "THROTTLES_CLEARED",
 }
 
-/// One event.
+/// An event for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditEvent {
     /// The action.
@@ -285,7 +286,7 @@ pub struct AuditEvent {
     pub request: Option<String>,
 }
 
-/// The place of the events.
+/// The node on which events are recorded.
 #[derive(Clone, Debug)]
 pub struct AuditOrigin {
     /// Name of the node.
@@ -305,11 +306,10 @@ enum WriterMessage {
     Flush(SyncSender<()>),
 }
 
-/// The output in force.
 struct ActiveOutput {
     /// Its configuration, to notice a change.
     config: String,
-    /// Gets the events that it could not write, at its end.
+    /// Receives the undelivered events when the writer thread ends.
     unsent: Receiver<remote::UnsentEvents>,
 }
 
@@ -325,13 +325,13 @@ struct AuditInner {
     dropped: IntCounter,
     recent: RingBuffer<RecentEvent>,
     refusals: RingBuffer<RecentRefusal>,
-    /// Apart from the refusals, which many sign-ins would replace.
+    /// Separate from the refusals, which a burst of logins would otherwise evict.
     releases: RingBuffer<RecentRefusal>,
-    /// Also apart, because anybody can cause them.
+    /// Also separate, because any visitor can cause error pages.
     error_pages: RingBuffer<RecentRefusal>,
 }
 
-/// The way to the record; cheap to clone.
+/// A handle to the audit log; cheap to clone.
 #[derive(Clone)]
 pub struct Audit(Arc<AuditInner>);
 
@@ -341,13 +341,13 @@ impl std::fmt::Debug for Audit {
     }
 }
 
-/// Why the record cannot be kept.
+/// Why the audit log cannot be started or reconfigured.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
     /// The file or socket cannot be opened.
     #[error("{key}: {place}: {error}; make it writable for the service, or choose another output")]
     Open {
-        /// The configuration key to change.
+        /// The setting to change.
         key: &'static str,
         /// File or address.
         place: String,
@@ -362,11 +362,11 @@ pub enum AuditError {
     Metrics(#[from] prometheus::Error),
 }
 
-/// Opens the output and starts the thread that writes.
+/// Opens the output and starts the writer thread.
 ///
 /// # Errors
 ///
-/// When the output cannot be opened.
+/// Fails if the output cannot be opened.
 pub fn start(
     config: &castor_config::AuditConfig,
     origin: AuditOrigin,
@@ -376,11 +376,11 @@ pub fn start(
     start_with_spool(config, None, origin, clock, registry)
 }
 
-/// The same, with a file in which events for an absent collector outlast a restart of the node.
+/// Like `start`, with a spool file that keeps undelivered events across a restart.
 ///
 /// # Errors
 ///
-/// When the output cannot be opened.
+/// Fails if the output cannot be opened.
 pub fn start_with_spool(
     config: &castor_config::AuditConfig,
     spool: Option<PathBuf>,
@@ -411,7 +411,7 @@ pub fn start_with_spool(
         .collect();
     registry.register(Box::new(dropped.clone()))?;
     registry.register(Box::new(pending_gauge.clone()))?;
-    // Nothing reads it: the first output replaces it at once.
+    // A placeholder, which the first output replaces immediately.
     let (queue, _) = sync_channel(0);
     let audit = Audit(Arc::new(AuditInner {
         queue: ArcSwap::from_pointee(queue),
@@ -436,21 +436,22 @@ pub fn start_with_spool(
     Ok(audit)
 }
 
-/// Whether the syslog of this configuration can be reached; sends nothing.
+/// Checks the syslog output of a configuration without sending anything.
 ///
 /// # Errors
 ///
-/// When it cannot be reached.
+/// Fails if it cannot be reached.
 pub fn check(config: &castor_config::AuditConfig) -> Result<(), AuditError> {
     AuditSink::check(config)
 }
 
 impl Audit {
-    /// Puts a configuration in force. What waits for the present output is written there, or else to the new one.
+    /// Applies a configuration. Queued events are written to the current output if possible, and
+    /// otherwise to the new one.
     ///
     /// # Errors
     ///
-    /// The new output cannot be opened; the present one stays.
+    /// Fails if the new output cannot be opened. The current one then stays active.
     pub fn reconfigure(&self, config: &castor_config::AuditConfig) -> Result<(), AuditError> {
         let inner = &*self.0;
         let mut output = inner.output.lock().unwrap_or_else(PoisonError::into_inner);
@@ -475,13 +476,13 @@ impl Audit {
             releases: inner.releases.clone(),
             handover: None,
         };
-        // The present thread ends when it has written what is in its queue.
+        // The previous thread ends when it has drained its queue.
         let (handover_tx, previous) = sync_channel(1);
         let thread = std::thread::Builder::new().name("audit".to_owned());
         let thread = thread.spawn(move || {
             writer.handover = previous.recv().ok().flatten();
             writer.await_handover();
-            // Without a reader the process ends.
+            // The receiver is gone only if the process is shutting down.
             let _ = unsent_tx.send(writer.run(&receiver));
         });
         thread.map_err(AuditError::Thread)?;
@@ -492,24 +493,25 @@ impl Audit {
         Ok(())
     }
 
-    /// Records an event; never waits.
+    /// Records an event. Never blocks.
     pub fn record(&self, event: &AuditEvent) {
         self.send(event, None);
     }
 
-    /// Records that a request was refused; never waits.
+    /// Records that a request was refused. Never blocks.
     pub fn record_refusal(&self, event: &AuditEvent, details: RefusalDetails) {
         self.send(event, Some(details));
     }
 
-    /// Remembers an error page, so that the help desk finds its reference. The audit log does not get it.
+    /// Keeps an error page in memory, so that the help desk can find its reference. It is not
+    /// written to the audit log.
     pub fn remember_error_page(&self, event: &AuditEvent, details: RefusalDetails) {
         self.0
             .error_pages
             .push(RecentRefusal::new(event, details, self.0.clock.timestamp()));
     }
 
-    /// The newest error pages of this node, newest first.
+    /// Returns the recent error pages of this node, newest first.
     pub fn error_pages(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.error_pages.newest_first()
     }
@@ -532,7 +534,7 @@ impl Audit {
         }
     }
 
-    /// How often this has happened since the start.
+    /// Returns the number of events with this action since the node started.
     pub fn count(&self, action: AuditAction) -> u64 {
         self.0
             .events
@@ -540,29 +542,29 @@ impl Audit {
             .map_or(0, IntCounter::get)
     }
 
-    /// A copy of the newest events of this node since its start, newest first.
+    /// Returns the recent events of this node, newest first.
     pub fn recent(&self) -> Vec<Arc<RecentEvent>> {
         self.0.recent.newest_first()
     }
 
-    /// The newest refusals of this node since its start, newest first.
+    /// Returns the recent refusals of this node, newest first.
     pub fn refusals(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.refusals.newest_first()
     }
 
-    /// The newest SAML responses of this node that have decisions about attributes, newest first.
+    /// Returns this node's recent SAML responses with attribute release decisions, newest first.
     pub fn releases(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.releases.newest_first()
     }
 
-    /// Opens the file again after a rotation; never waits.
+    /// Reopens the file after log rotation. Never blocks.
     pub fn reopen(&self) {
         self.0.reopen.store(true, Ordering::Release);
         // A full queue means that a line will be written soon; the flag is read then.
         let _ = self.0.queue.load().try_send(WriterMessage::Reopen);
     }
 
-    /// Waits until everything recorded so far is written, at most `within`; blocks the thread.
+    /// Blocks until all events recorded so far are written, or until `timeout`.
     pub fn flush(&self, timeout: Duration) {
         let (done_tx, done_rx) = sync_channel(1);
         let queue = self.0.queue.load_full();

@@ -1,22 +1,20 @@
-//! Keeps the newest events in memory, whatever the output is, for operators who ask a node what has just
-//! happened.
+//! Keeps the recent events in memory, regardless of the output, so that operators can query them.
 //!
-//! The audit thread adds an event after it has written it to the output, so recording costs
-//! nothing more. The list has only this node's events and is lost when the process ends.
+//! The audit thread adds an event after writing it, so this costs the caller nothing. The buffers
+//! hold only this node's events, and are lost when the process ends.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::refusal::RecentRefusal;
 
-/// Number of events that are kept; a new one replaces the oldest. Each has a few hundred bytes, 10
-/// KiB at most.
+/// The capacity of the event buffer. An event takes a few hundred bytes, and at most 10 KiB.
 pub const MAX_RECENT_EVENTS: usize = 1_000;
 
-/// Number of refusals that are kept besides. Each has up to 3 KiB, and usually a tenth of it.
+/// A refusal takes up to 3 KiB, and usually a tenth of that.
 const MAX_RECENT_REFUSALS: usize = 4_000;
 
-/// Number of SAML responses whose decisions about attributes are kept. Each has about 1 KiB, and 20 KiB at most.
+/// The release decisions of a SAML response take about 1 KiB, and at most 20 KiB.
 const MAX_RECENT_RELEASES: usize = 4_000;
 
 /// An event as it was recorded.
@@ -24,11 +22,11 @@ const MAX_RECENT_RELEASES: usize = 4_000;
 pub struct RecentEvent {
     /// When it happened.
     pub when: jiff::Timestamp,
-    /// The JSON of the record, ticket ids masked.
+    /// The line in the audit log, with ticket ids masked.
     pub json: String,
 }
 
-/// The newest events of one kind; cheap to clone.
+/// A shared buffer that drops its oldest entry when it is full; cheap to clone.
 #[derive(Debug)]
 pub(super) struct RingBuffer<T> {
     entries: Arc<Mutex<VecDeque<Arc<T>>>>,

@@ -1,19 +1,18 @@
-//! Why a request was refused, in a form that the support desk can search.
+//! The reasons for refused requests, in a form that the help desk can search.
 //!
-//! A refusal is an ordinary event with some fields more. The newest refusals are also kept in memory by themselves, so
-//! that the many events of a busy node do not replace them.
+//! A refusal is an audit event with additional fields. Recent refusals are kept in their own
+//! buffer, so that the ordinary events of a busy node do not evict them.
 
 use castor_api::decisions::ReleaseDecision;
 
 use super::{AuditEvent, line};
 
-/// Longest URL that is kept, in characters.
 const MAX_URL_CHARS: usize = 900;
-/// Most decisions about attributes that are kept of one response, and the longest text in one.
+/// The maximum number of release decisions that are kept for one response.
 const MAX_DECISIONS: usize = 80;
 const MAX_DECISION_CHARS: usize = 100;
 
-/// Declares the reasons, each with its name in the record and what to tell the support desk.
+/// Declares the reasons, each with its name in the audit log and an explanation for the help desk.
 macro_rules! reasons {
     ($($Reason:ident = $name:literal: $says:literal,)+) => {
         /// Why a request was refused.
@@ -25,12 +24,12 @@ macro_rules! reasons {
             /// Every reason.
             pub const ALL: &'static [Self] = &[$(Self::$Reason,)+];
 
-            /// The name in the record.
+            /// Returns the name used in the audit log.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$Reason => $name,)+ }
             }
 
-            /// What happened and what to do, in plain English.
+            /// Explains the cause and the remedy in plain English.
             pub fn explanation(self) -> &'static str {
                 match self { $(Self::$Reason => $says,)+ }
             }
@@ -315,31 +314,32 @@ reasons! {
          again.",
 }
 
-/// Why a request was refused, and what it was about.
+/// The reason and the context of a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalDetails {
     /// The reason.
     pub reason: RefusalReason,
-    /// What exactly was wrong, for people who know the application.
+    /// Technical detail for administrators.
     pub detail: Option<String>,
-    /// The access rule that has refused the user. Unlike the detail, the help desk sees it.
+    /// The access rule that refused the user. Unlike `detail`, it is shown to the help desk.
     pub rule: Option<String>,
-    /// URL of the application, as asked.
+    /// The requested service URL.
     pub service: Option<String>,
-    /// The URL for which the ticket was issued, if it is another one.
+    /// The URL for which the ticket was issued, if it differs.
     pub issued_for: Option<String>,
     /// The masked id of the refused ticket.
     pub ticket: Option<String>,
     /// Age of the ticket when it was refused, in milliseconds.
     pub age_ms: Option<u64>,
-    /// Why a SAML application got each attribute, or did not. With these, the request as a whole was served.
+    /// Why each attribute was released to a SAML SP or withheld. If there are decisions, the
+    /// request itself succeeded.
     pub decisions: Vec<ReleaseDecision>,
     /// The user can still continue, so the event is logged but not listed as a refusal.
     pub is_pending: bool,
 }
 
 impl RefusalDetails {
-    /// A refusal that concerns no ticket.
+    /// Describes a refusal that involves no ticket.
     pub fn new(reason: RefusalReason, application: Option<&str>) -> Self {
         Self {
             reason,
@@ -354,7 +354,7 @@ impl RefusalDetails {
         }
     }
 
-    /// Why a SAML application got these attributes, and no others.
+    /// Describes the attribute release to a SAML SP.
     pub fn for_release(entity_id: &str, decisions: Vec<ReleaseDecision>) -> Self {
         let reason = match decisions.iter().any(ReleaseDecision::may_affect_service) {
             true => RefusalReason::AttributesWithheld,
@@ -366,7 +366,7 @@ impl RefusalDetails {
         }
     }
 
-    /// The same with what exactly was wrong.
+    /// Adds technical detail.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
         Self {
@@ -375,7 +375,7 @@ impl RefusalDetails {
         }
     }
 
-    /// What happened and what to do, in plain English.
+    /// Explains the cause and the remedy, followed by the detail.
     pub fn explanation(&self) -> String {
         let text = self.reason.explanation();
         match &self.detail {
@@ -384,7 +384,7 @@ impl RefusalDetails {
         }
     }
 
-    /// Cuts long URLs, and masks the tickets in them.
+    /// Truncates long texts, and masks the ticket ids in them.
     fn sanitize(&mut self) {
         let fields = [
             &mut self.service,
@@ -403,12 +403,12 @@ impl RefusalDetails {
     }
 }
 
-/// A refusal as it is kept.
+/// A refusal in the in-memory buffer.
 #[derive(Debug)]
 pub struct RecentRefusal {
     /// When it happened.
     pub when: jiff::Timestamp,
-    /// The event in the record.
+    /// The audit event.
     pub event: AuditEvent,
     /// The short form of the request id.
     pub reference: Option<String>,
@@ -437,7 +437,8 @@ impl RecentRefusal {
     }
 }
 
-/// The short form of a request id, for pages: eight digits, which can be read out in every language. Not a secret.
+/// Derives the reference on error pages from a request id: eight digits, which can be read aloud in
+/// any language. It is not a secret.
 pub fn reference(request_id: &str) -> String {
     let hash = blake3::hash(request_id.as_bytes());
     let first = hash.as_bytes().first_chunk().copied().unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Keeps events for a collector, and sends them over TCP or TLS from a thread of its own.
+//! Queues audit events for a collector, and sends them over TCP or TLS from a separate thread.
 //!
-//! Promises: the caller never waits; events wait here while the collector is away, and in a file while the node is stopped; they
-//! arrive in order. TCP does not tell what a collector has read. So when a connection breaks, the latest events are sent again,
-//! with the numbers (`sequenceId`, RFC 5424) that they had before.
+//! The caller never blocks, and events arrive in order. They wait in memory while the collector is
+//! down, and in a spool file while the node is stopped. TCP does not reveal what the collector has
+//! read, so after a broken connection the latest events are sent again with their original
+//! `sequenceId` (RFC 5424).
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,23 +17,19 @@ use serde_json::Value;
 use super::connection::{ACK_TIMEOUT, Collector, CollectorConnection};
 use castor_util::clock::monotonic;
 
-/// An event sent this long before the collector closed the connection was read and stored: a program that ends with unread
-/// data resets the connection instead.
+/// After an orderly close, events older than this are considered stored: a process that exits with
+/// unread data resets the connection instead.
 const RESEND_WINDOW_AFTER_CLOSE: Duration = Duration::from_secs(5);
-/// An event sent this long before a connection was lost has arrived at the collector.
+/// After any other failure, events older than this are known to have arrived.
 const RESEND_WINDOW: Duration = ACK_TIMEOUT.saturating_mul(2);
-/// Time between two attempts to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// How often an idle connection is looked at while its last events may still be lost.
+/// How often an idle connection is checked while its last events may still be lost.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Most bytes that are written at once.
 const MAX_BATCH_BYTES: usize = 64 << 10;
-/// Largest file of waiting events that is read: a full queue has less.
+/// Larger than the spool file of a full queue.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
-/// Largest `sequenceId`.
 const MAX_SEQUENCE_ID: u32 = i32::MAX as u32;
 
-/// An event with its number.
 #[derive(Clone)]
 struct SequencedEvent {
     sequence: u32,
@@ -42,11 +39,11 @@ struct SequencedEvent {
 #[derive(Default)]
 struct QueueState {
     pending: VecDeque<SequencedEvent>,
-    /// Events that were sent a moment ago.
+    /// Recently sent events, which may have to be sent again.
     sent: VecDeque<(Instant, SequencedEvent)>,
     last_sequence: u32,
     is_connected: bool,
-    /// When to stop even if events are left.
+    /// When to stop even if events are still pending.
     stop_deadline: Option<Instant>,
     has_stopped: bool,
 }
@@ -56,34 +53,36 @@ struct SendQueue {
     changed: Condvar,
     capacity: usize,
     gauge: IntGauge,
-    /// Events of an earlier process, until they are sent.
+    /// Holds the events of an earlier process until they are sent.
     spool: Option<PathBuf>,
 }
 
-/// The events that an output has not written when it ends.
+/// The events that an output had not delivered when it ended.
 #[derive(Default)]
 pub(super) struct UnsentEvents {
     pub(super) events: Vec<String>,
-    /// The file that may hold them, too. If the node is stopping, the next process reads it.
+    /// The spool file that may also hold them. If the node is stopping, the next process reads it.
     pub(super) spool: Option<PathBuf>,
 }
 
 impl UnsentEvents {
-    /// Hands the events to the next output. The spool file goes, or the next process would send them again.
+    /// Returns the events for the next output. Removes the spool file, so that the next process
+    /// does not send them again.
     pub(super) fn into_events(self) -> Vec<String> {
         let _ = self.spool.as_deref().map(remove_spool);
         self.events
     }
 }
 
-/// The events for one collector.
+/// The output to one collector.
 pub(super) struct RemoteSink(Arc<SendQueue>);
 
 impl RemoteSink {
-    /// Starts to send, first what an earlier process has `left`. What waits when the node stops goes into `file`.
+    /// Starts the sender thread, which first sends the `spooled` events of an earlier process.
+    /// Events that are pending at shutdown go to the spool file.
     ///
     /// # Errors
-    /// The thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub(super) fn start(
         collector: Collector,
         capacity: usize,
@@ -107,10 +106,10 @@ impl RemoteSink {
         Ok(remote)
     }
 
-    /// Takes an event; never waits.
+    /// Queues an event. Never blocks.
     ///
     /// # Errors
-    /// Too many events wait already.
+    /// Fails if the queue is full.
     pub(super) fn push(&self, json: &str) -> io::Result<()> {
         let mut state = self.0.lock();
         if state.pending.len() >= self.0.capacity {
@@ -122,7 +121,7 @@ impl RemoteSink {
         Ok(())
     }
 
-    /// Waits a moment until everything is sent, and writes the rest into the file for the next process.
+    /// Waits up to `timeout` for the queue to drain, and spools the rest for the next process.
     pub(super) fn flush_or_spool(&self, timeout: Duration) {
         let deadline = monotonic() + timeout;
         let mut state = self.0.lock();
@@ -150,7 +149,7 @@ impl RemoteSink {
         }
     }
 
-    /// Stops after at most `patience`, and returns the events that are left.
+    /// Stops the sender within `timeout`, and returns the undelivered events.
     pub(super) fn finish(&self, timeout: Duration) -> UnsentEvents {
         let deadline = monotonic() + timeout;
         let mut state = self.0.lock();
@@ -243,7 +242,8 @@ impl SendQueue {
         self.changed.notify_all();
     }
 
-    /// Waits for events. An empty batch says that the connection should be looked at; `None` that it is time to stop.
+    /// Waits for events. Returns an empty batch when a liveness check is due, and `None` when the
+    /// sender should stop.
     fn next_batch(&self) -> Option<Vec<SequencedEvent>> {
         let mut state = self.lock();
         loop {
@@ -281,7 +281,7 @@ impl SendQueue {
         }
     }
 
-    /// Waits before another attempt, unless it is time to stop.
+    /// Sleeps before the next connection attempt, unless the sender should stop.
     fn wait_to_reconnect(&self) {
         let deadline = monotonic() + RECONNECT_DELAY;
         let mut state = self.lock();
@@ -313,12 +313,12 @@ impl SendQueue {
             .as_deref()
             .filter(|file| is_done && file.exists())
         {
-            // A file that stays would only bring events twice.
+            // If the removal fails, some events are merely sent twice.
             let _ = remove_spool(file);
         }
     }
 
-    /// Puts the events that may be lost in front of those that wait.
+    /// Moves the events that may have been lost back to the front of the queue.
     fn requeue_unconfirmed(&self, was_closed: bool) {
         let now = monotonic();
         let window = if was_closed {

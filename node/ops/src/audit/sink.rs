@@ -1,7 +1,7 @@
-//! The outputs of the record: standard output, a file, syslog.
+//! The outputs of the audit log: standard output, a file, or syslog.
 //!
-//! Writing may block; only the audit thread does it. A file is opened again on request, and a
-//! syslog socket after a failure. A collector behind TCP has a [queue](RemoteSink) of its own.
+//! Writes may block, so only the audit thread performs them. A file is reopened on request, and a
+//! syslog socket after a failure. A TCP collector has its own [queue](RemoteSink).
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write as _};
@@ -24,11 +24,12 @@ use castor_config::types::{AuditOutput, SyslogTarget};
 
 /// Facility authpriv, severity informational.
 const SYSLOG_PRIORITY: u8 = 10 * 8 + 6;
-/// Longest message id of RFC 5424. Longer action names are cut here, but complete in the event.
+/// The limit of RFC 5424. Longer action names are truncated in the header, but complete in the
+/// event.
 const MAX_MSGID_LEN: usize = 32;
-/// How long an output that is replaced may go on with what it has.
+/// How long a replaced output may continue to send its queue.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node that stops waits for its collector.
+/// How long a stopping node waits for its collector.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What outputs need besides their configuration.
@@ -36,11 +37,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(700);
 pub(super) struct SinkContext {
     /// Name of this node.
     pub(super) host: String,
-    /// Events that wait for a collector.
+    /// The number of events that wait for a collector.
     pub(super) pending_gauge: IntGauge,
-    /// The file in which they outlast a restart of the node.
+    /// The file in which they survive a restart of the node.
     pub(super) spool: Option<PathBuf>,
-    /// Whether an output has taken what an earlier process has left in it.
+    /// Whether an output has already loaded the spool file of an earlier process.
     pub(super) spool_loaded: Arc<AtomicBool>,
 }
 
@@ -100,7 +101,7 @@ impl AuditSink {
 
     fn open_syslog(config: &castor_config::AuditConfig, context: &SinkContext) -> io::Result<Self> {
         if let Some(collector) = tcp_collector(config, &context.host) {
-            // The collector need not be there yet.
+            // The collector need not be reachable yet.
             collector.check_tls_files()?;
             let (gauge, spool) = (context.pending_gauge.clone(), context.spool.clone());
             let spooled = match &spool {
@@ -121,7 +122,7 @@ impl AuditSink {
         Ok(Self::Syslog(Box::new(syslog)))
     }
 
-    /// Whether the output can be reached; sends nothing.
+    /// Checks the output without sending anything.
     pub(super) fn check(config: &castor_config::AuditConfig) -> Result<(), AuditError> {
         let result = match (config.output, tcp_collector(config, "")) {
             (AuditOutput::Stdout | AuditOutput::File, _) => return Ok(()),
@@ -164,7 +165,7 @@ impl AuditSink {
         }
     }
 
-    /// Makes sure that nothing is lost if the process ends soon.
+    /// Sends or spools the pending events, because the process may exit soon.
     pub(super) fn persist_pending(&self) {
         if let Self::Remote(remote) = self {
             remote.flush_or_spool(SHUTDOWN_TIMEOUT);
@@ -221,7 +222,7 @@ fn open_file(path: &Path) -> io::Result<BufWriter<File>> {
         .map(BufWriter::new)
 }
 
-/// The collector behind TCP, if the configuration names one.
+/// Returns the TCP or TLS collector, if one is configured.
 fn tcp_collector(config: &castor_config::AuditConfig, host: &str) -> Option<Collector> {
     let (address, tls) = match &config.syslog {
         SyslogTarget::Tcp(address) => (address, None),
@@ -235,7 +236,7 @@ fn tcp_collector(config: &castor_config::AuditConfig, host: &str) -> Option<Coll
     })
 }
 
-/// A message of RFC 5424, with its structured data.
+/// Formats an RFC 5424 message. `data` is its structured data.
 pub(super) fn format_rfc5424(
     host: &str,
     data: &str,
@@ -264,7 +265,7 @@ impl DatagramSyslog {
                 socket.connect(path)?;
                 SyslogSocket::Unix(socket)
             }
-            // They have a queue of their own.
+            // These targets use `RemoteSink`.
             SyslogTarget::Tcp(_) | SyslogTarget::Tls(_) => {
                 return Err(io::ErrorKind::Unsupported.into());
             }

@@ -1,4 +1,5 @@
-//! Tests of the record: Apereo's keys, masked ids, no waiting, no silent loss.
+//! Tests that the audit log uses Apereo's keys, masks ticket ids, never blocks, and counts every
+//! lost event.
 
 use std::net::UdpSocket;
 use std::os::unix::net::UnixDatagram;
@@ -261,8 +262,8 @@ fn full_disk_stays_failed_until_line_is_flushed() {
 fn full_queue_drops_events_without_blocking() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
-    // The socket is bound but never read: the system's queue fills, the writer blocks, and then the
-    // record's queue fills.
+    // The socket is never read: the kernel's queue fills, the writer blocks, and then the audit
+    // queue fills.
     let _receiver = UnixDatagram::bind(&path).unwrap();
     let mut config = config(AuditOutput::Syslog);
     config.syslog = SyslogTarget::Unix(path);

@@ -1,9 +1,10 @@
-//! How reports name the actions.
+//! The titles of audit actions in reports.
 
 use super::AuditAction;
 
 impl AuditAction {
-    /// The actions that every report has, in its order: those that operators of CAS compare.
+    /// The actions that every report lists, in order. These are the ones that CAS operators
+    /// compare.
     pub const REPORTED: [Self; 9] = [
         Self::AuthenticationEventTriggered,
         Self::AuthenticationSuccess,
@@ -16,7 +17,8 @@ impl AuditAction {
         Self::TicketGrantingTicketDestroyed,
     ];
 
-    /// `SERVICE_TICKET_CREATED` as `Service Ticket Created`. Abbreviations keep their usual spelling.
+    /// Converts `SERVICE_TICKET_CREATED` to `Service Ticket Created`. Abbreviations keep their
+    /// usual spelling.
     pub fn title(self) -> String {
         let words: Vec<String> = self.name().split('_').map(title_case).collect();
         words.join(" ")

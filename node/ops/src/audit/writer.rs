@@ -1,4 +1,4 @@
-//! The thread that writes the record to its output, and keeps the newest events in memory.
+//! The thread that writes the audit log to its output, and keeps the recent events in memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,22 +26,22 @@ pub(super) struct AuditWriter {
     pub(super) recent: RingBuffer<RecentEvent>,
     pub(super) refusals: RingBuffer<RecentRefusal>,
     pub(super) releases: RingBuffer<RecentRefusal>,
-    /// Gets what an earlier output could not write, at its end.
+    /// Receives the undelivered events of the previous output when it ends.
     pub(super) handover: Option<Receiver<UnsentEvents>>,
 }
 
-/// How often a failed output is tried again when no event comes.
+/// How often a failed output is retried while no events arrive.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After writing, the thread lets further lines gather for this long. It then need not be woken for
-/// each event, which costs more than the event itself, and it writes many lines at once.
+/// After a write, the thread sleeps this long to batch further lines. Waking it for each event
+/// would cost more than the event itself.
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 
-/// How long a new output waits for the end of the earlier one.
+/// How long a new output waits for the previous one to end.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl AuditWriter {
-    /// Waits a moment for the end of the earlier output, so that events stay in order.
+    /// Waits briefly for the previous output to end, so that events stay in order.
     pub(super) fn await_handover(&mut self) {
         let received = self
             .handover
@@ -64,7 +64,8 @@ impl AuditWriter {
         }
     }
 
-    /// Writes until the record is closed or gets another output. Returns the events that could not be written.
+    /// Writes until the audit log is closed or reconfigured. Returns the events that could not be
+    /// written.
     pub(super) fn run(mut self, queue: &Receiver<WriterMessage>) -> UnsentEvents {
         let mut busy = false;
         loop {
@@ -81,7 +82,7 @@ impl AuditWriter {
                         std::thread::park_timeout(BATCH_DELAY);
                         continue;
                     }
-                    // No line is left to be written, unless the output fails.
+                    // Everything is written, so block unless a retry or a handover is pending.
                     let next = if self.failing || self.handover.is_some() {
                         queue.recv_timeout(RETRY_INTERVAL)
                     } else {
@@ -143,7 +144,7 @@ impl AuditWriter {
 
     pub(super) fn flush(&mut self) {
         match self.sink.flush() {
-            // Only now has a line arrived: a full disk shows only when the buffer is written out.
+            // Only a successful flush proves recovery, because a full disk is not detected before.
             Ok(()) if self.failing && self.written => {
                 tracing::info!("audit events are written again");
                 self.failing = false;
@@ -153,7 +154,7 @@ impl AuditWriter {
         }
     }
 
-    /// Logs once that the output fails.
+    /// Marks the output as failing, and logs the first error.
     fn record_failure(&mut self, error: &std::io::Error) {
         self.written = false;
         if !self.failing {

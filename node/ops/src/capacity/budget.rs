@@ -15,7 +15,7 @@ const CONNECTION_BYTES: u64 = 128 << 10;
 const MIN_CONNECTIONS: u64 = 64;
 /// Each thread has its own heap, which keeps some free memory. So a small limit gets few threads.
 const LIMIT_PER_THREAD: u64 = 64 * MIB;
-/// Some thousand sessions. A node that has no room for them cannot check a password either.
+/// Enough for a few thousand sessions. A node with less memory cannot check a password either.
 const MIN_STORE_BYTES: u64 = 2 * MIB;
 
 /// The shares of one process. Sizes are in bytes.
@@ -36,7 +36,8 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// The budget for the limit of this process's control group, or else for the host's memory.
+    /// Computes the budget from the limit of this process's control group, or else from the host's
+    /// memory.
     pub fn for_process(config: &Config) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self::divide(machine::memory_limit().unwrap_or(u64::MAX), cpus, config)

@@ -1,8 +1,9 @@
-//! The file `peaks` in the state folder, in the format `castor-peaks 1`: that line, then a line for each hour.
+//! Reads and writes the file `peaks` in the state folder.
 //!
-//! Such a line has the numbers of an [`HourlyPeaks`], and the first 8 hexadecimal digits of their SHA-256, all divided by spaces.
-//! Promises: a crash or a full disk leaves the file as it was; damage costs only the lines that it hits; a file of a later
-//! format is never replaced.
+//! The first line is `castor-peaks 1`. Each further line has the numbers of one [`HourlyPeaks`] and
+//! the first 8 hexadecimal digits of their SHA-256, separated by spaces. A crash or a full disk
+//! leaves the old file intact, and corruption loses only the affected lines. A file in a newer
+//! format is never overwritten.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -15,13 +16,13 @@ use castor_util::formatting::to_hex;
 
 const FORMAT: &str = "castor-peaks";
 const VERSION: u32 = 1;
-/// More is not read. The largest file that is written has a third of it.
+/// Three times the size of the largest file that is written.
 const MAX_FILE_BYTES: u64 = 1_000_000;
 
-/// Hours by their number.
+/// Keyed by hours since the Unix epoch.
 pub(super) type PeaksByHour = BTreeMap<u32, HourlyPeaks>;
 
-/// Why a file must be left alone.
+/// Why an existing file must not be overwritten.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PeaksFileError {
     #[error("has the format {FORMAT} {0} of a later release")]
@@ -30,7 +31,7 @@ pub(super) enum PeaksFileError {
     Unreadable(std::io::Error),
 }
 
-/// The hours of the file that are intact; none if there is no file.
+/// Returns the intact entries. A missing file is treated as empty.
 pub(super) fn read(path: &Path) -> Result<PeaksByHour, PeaksFileError> {
     remove_temp_files(path);
     let bytes = match files::read_up_to(path, MAX_FILE_BYTES) {
@@ -57,7 +58,7 @@ pub(super) fn read(path: &Path) -> Result<PeaksByHour, PeaksFileError> {
     Ok(hours)
 }
 
-/// Replaces the file as a whole, or says why it cannot.
+/// Replaces the file atomically.
 pub(super) fn write(path: &Path, hours: &[HourlyPeaks]) -> Result<(), String> {
     let mut text = format!("{FORMAT} {VERSION}\n");
     for peaks in hours {
@@ -80,7 +81,8 @@ fn checksum(numbers: &str) -> String {
     to_hex(sum.as_ref().get(..4).unwrap_or_default())
 }
 
-/// Removes what a crash has left of a write. It would be in the way of a process with the same id, as in a container.
+/// Removes temporary files that a crash has left. They would block a process with the same pid, as
+/// is common in containers.
 fn remove_temp_files(path: &Path) {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
         return;
@@ -88,7 +90,7 @@ fn remove_temp_files(path: &Path) {
     let prefix = format!(".{}.", name.to_string_lossy());
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with(&prefix) {
-            // If it stays, the next write says so.
+            // If this fails, the next write reports an error.
             let _ = std::fs::remove_file(entry.path());
         }
     }

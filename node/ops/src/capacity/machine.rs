@@ -1,6 +1,6 @@
-//! What this process uses of its machine, and what it may use: the limits of the machine and of its control groups.
+//! Reads the resource usage of this process, and the limits of its machine and control groups.
 //!
-//! What Linux does not tell is absent.
+//! Values that Linux does not report are `None`.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -9,29 +9,28 @@ use std::time::Duration;
 use castor_api::capacity::{MachineLimits, ResourceLimit};
 use castor_util::files;
 
-/// Largest system file that is read, in bytes.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
-/// Resident memory of this process, in bytes.
+/// Returns the resident memory of this process, in bytes.
 pub fn resident_memory() -> Option<u64> {
     parse_kb_field(&read_text("/proc/self/status"), "VmRSS:")
 }
 
-/// Memory that programs of this machine can still get, in bytes.
+/// Returns the available memory of the machine, in bytes.
 pub fn available_memory() -> Option<u64> {
     parse_kb_field(&read_text("/proc/meminfo"), "MemAvailable:")
 }
 
-/// The tightest limit for the memory of this process, in bytes.
+/// Returns the tightest memory limit of this process, in bytes.
 pub fn memory_limit() -> Option<u64> {
     let limits = read_limits("").memory.into_iter();
     limits.map(|limit| u64::from(limit.amount) << 20).min()
 }
 
-/// Processor time that this process has used so far.
+/// Returns the CPU time that this process has used so far.
 pub(super) fn cpu_time() -> Option<Duration> {
     let stat = read_text("/proc/self/stat");
-    // The name of the program stands in brackets, and may have spaces.
+    // The command name is in parentheses and may contain spaces.
     let fields = stat.rsplit_once(')')?.1.split_whitespace();
     let ticks = fields
         .skip(11)
@@ -42,7 +41,8 @@ pub(super) fn cpu_time() -> Option<Duration> {
     Some(Duration::from_millis(ms))
 }
 
-/// The limits of this process. If the kernel has no id, the machine counts as that of this `node` alone.
+/// Returns the limits of this process. Without a boot id, the machine is assumed to host only
+/// `node`.
 pub(super) fn read_limits(node: &str) -> MachineLimits {
     read_limits_under(Path::new("/"), node)
 }
@@ -53,7 +53,7 @@ fn read_limits_under(root: &Path, node: &str) -> MachineLimits {
     let limit = |name: &str, amount: Option<u64>| {
         Some(ResourceLimit {
             id: format!("{id} {name}"),
-            // The first version of control groups writes "no limit" as a huge number.
+            // cgroup v1 represents "no limit" as a huge number.
             amount: u32::try_from(amount?).ok()?,
         })
     };
@@ -67,7 +67,8 @@ fn read_limits_under(root: &Path, node: &str) -> MachineLimits {
     let mut processors = Vec::from_iter(limit(allowed, count.map(|count| count * 1000)));
     let mut memory = Vec::from_iter(limit("all", total.map(|bytes| bytes >> 20)));
     for group in cgroup_dirs(root) {
-        // In containers different groups have the same path.
+        // Identify a group by its inode, because different containers see their groups at the same
+        // path.
         let Ok(name) = group
             .metadata()
             .map(|metadata| format!("group {}", metadata.ino()))
@@ -94,7 +95,8 @@ fn read_limits_under(root: &Path, node: &str) -> MachineLimits {
     }
 }
 
-/// The folders of the control groups of this process and of all above them, in both versions.
+/// Returns the directories of this process's control groups and their ancestors, for cgroup v1 and
+/// v2.
 fn cgroup_dirs(root: &Path) -> Vec<PathBuf> {
     let mut dirs = Vec::new();
     for line in read_text(root.join("proc/self/cgroup")).lines() {
@@ -115,14 +117,14 @@ fn cgroup_dirs(root: &Path) -> Vec<PathBuf> {
     dirs
 }
 
-/// Thousandths of a processor, from a quota and its period.
+/// Converts a quota and its period to millicores.
 fn parse_cpu_quota(text: &str) -> Option<u64> {
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);
     let (quota, period) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     quota.checked_mul(1000)?.checked_div(period)
 }
 
-/// How many numbers a list such as `0-3,8` has.
+/// Counts the CPUs in a list such as `0-3,8`.
 fn count_cpu_list(list: &str) -> Option<u64> {
     let ranges = list.split(',').map(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -132,7 +134,7 @@ fn count_cpu_list(list: &str) -> Option<u64> {
     ranges.sum()
 }
 
-/// A file that cannot be read gives an empty text.
+/// Returns an empty string if the file cannot be read.
 fn read_text(path: impl AsRef<Path>) -> String {
     let bytes = files::read_up_to(path.as_ref(), MAX_FILE_BYTES).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
@@ -146,7 +148,7 @@ fn field_value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     )
 }
 
-/// The value of a line such as `VmRSS:   1234 kB`, in bytes.
+/// Parses a line such as `VmRSS:   1234 kB`, and returns bytes.
 fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
     let value = field_value(text, name)?.strip_suffix("kB")?;
     value.trim().parse::<u64>().ok()?.checked_mul(1024)
@@ -156,7 +158,7 @@ fn parse_kb_field(text: &str, name: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The limits for processors and memory on a machine with 5 processors and 4 GiB.
+    /// Returns the CPU and memory limits on a fake machine with 5 CPUs and 4 GiB.
     fn limits(cgroup: &str, groups: &[(&str, &str)]) -> [Vec<u32>; 2] {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {

@@ -1,6 +1,7 @@
-//! Keeps the hourly peaks of this node for `castor capacity`, and shows the advice as metrics.
+//! Records the hourly peaks of this node for `castor capacity`, and exports the advice as metrics.
 //!
-//! It reads counters that exist anyway, so a request pays nothing. [`castor_api::capacity`] judges.
+//! It samples existing counters, so it adds no cost to a request. The analysis is in
+//! [`castor_api::capacity`].
 
 mod budget;
 mod file;
@@ -27,30 +28,29 @@ use window::{CounterSample, RateWindow};
 
 /// The name of the file in the state folder.
 const PEAKS_FILE: &str = "peaks";
-/// How often the counters are read.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the file is written, besides at a stop: a crash loses at most this much.
+/// A crash loses at most this much history. The file is also written at shutdown.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
-/// What counts as a ticket. Sign-ins with SAML and OpenID Connect have a service ticket, too.
+/// SAML and OIDC logins are included, because they also issue a service ticket.
 const TICKET_ACTIONS: [AuditAction; 2] = [
     AuditAction::ServiceTicketCreated,
     AuditAction::ProxyTicketCreated,
 ];
 
-/// What a [`PeakRecorder`] reads.
+/// The dependencies of a [`PeakRecorder`].
 #[derive(Debug)]
 pub struct PeakRecorderParts {
-    /// The replica.
+    /// The handle of the ticket replica.
     pub handle: ReplicationHandle,
-    /// The configuration in force.
+    /// The current configuration.
     pub live: LiveConfig,
-    /// Counts sign-ins and tickets.
+    /// Counts logins and tickets.
     pub audit: Audit,
-    /// Seconds of processor time for password hashes.
+    /// CPU seconds spent on password hashing.
     pub password_cpu: Counter,
 }
 
-/// Keeps the peaks of this node; cheap to clone.
+/// Records the peaks of this node; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeakRecorder(Arc<RecorderInner>);
 
@@ -65,10 +65,10 @@ struct RecorderInner {
 }
 
 impl PeakRecorder {
-    /// Goes on from the file in the state folder.
+    /// Loads the history from the state folder.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn open(parts: PeakRecorderParts, registry: &Registry) -> prometheus::Result<Self> {
         let register_gauges = |name: &str, help: &str| {
             let gauges = GaugeVec::new(Opts::new(name, help), &["figure"])?;
@@ -99,7 +99,7 @@ impl PeakRecorder {
         })))
     }
 
-    /// Reads the counters and writes the file from time to time, until it is aborted.
+    /// Samples the counters and saves the peaks periodically, until the task is aborted.
     pub async fn run(self) {
         let mut progress = self.0.parts.handle.progress();
         // Without replication the node stops anyway.
@@ -112,7 +112,7 @@ impl PeakRecorder {
                 self.sample().await;
             }
         };
-        // By itself, so that a disk that hangs does not stop the samples.
+        // A separate loop, so that a hanging disk does not stop the sampling.
         let saving = async {
             loop {
                 tokio::time::sleep(SAVE_INTERVAL).await;
@@ -122,7 +122,7 @@ impl PeakRecorder {
         tokio::join!(sampling, saving);
     }
 
-    /// Writes the file with the peaks up to this moment.
+    /// Takes a sample and writes the file.
     pub async fn save(&self) {
         self.sample().await;
         let inner = Arc::clone(&self.0);
@@ -131,7 +131,7 @@ impl PeakRecorder {
         self.0.stored.set(self.0.peaks.problem().is_none().into());
     }
 
-    /// The peaks up to this moment, and the limits of this node.
+    /// Returns the current peaks and the resource limits of this node.
     pub async fn history(&self) -> LoadHistory {
         self.sample().await;
         let node = self.0.parts.handle.node().to_string();
@@ -153,7 +153,7 @@ impl PeakRecorder {
         }
     }
 
-    /// Shows the advice in the metrics.
+    /// Exports the advice as metrics.
     pub fn update_metrics(&self, advice: &CapacityAdvice) {
         for forecast in &advice.forecasts {
             let labels = [forecast.metric.name()];
@@ -166,7 +166,7 @@ impl PeakRecorder {
                     let gauge = self.0.time_left.with_label_values(&labels);
                     gauge.set(f64::from(days) * 86_400.0);
                 }
-                // An error says that there was none.
+                // This fails only if the label was not set.
                 None => drop(self.0.time_left.remove_label_values(&labels)),
             }
         }
@@ -198,13 +198,13 @@ impl PeakRecorder {
             cpu_secs: machine::cpu_time().unwrap_or_default().as_secs_f64(),
             password_cpu_secs: password_cpu.get(),
         };
-        // Filling itself is no load of people, and the node may not know the date yet.
+        // Bootstrapping is not user load, and the node may not know the date yet.
         if handle.readiness() == Readiness::Bootstrapping {
             *lock(&self.0.window) = RateWindow::starting_with(reading);
             return;
         }
         let rates = lock(&self.0.window).advance(reading);
-        // A node also refuses sign-ins when it holds twice its limit, ended sessions included.
+        // A node also refuses logins when it holds twice its limit, including ended sessions.
         let gauges = handle.store().gauges();
         let stored = gauges.entries(TicketKind::Tgt);
         let sessions = gauges.tickets(TicketKind::Tgt).max(stored / 2);
@@ -220,7 +220,8 @@ impl PeakRecorder {
     }
 }
 
-/// This node, and the peers that have not said that they leave or start. A silent one may be serving behind a cut.
+/// Counts this node and the peers that are not known to be draining or starting. An unreachable
+/// peer may be serving on the other side of a partition.
 fn count_serving_nodes(peers: impl Iterator<Item = Option<Phase>>) -> u32 {
     let peers = peers.filter(|phase| matches!(phase, None | Some(Phase::Ready)));
     u32::try_from(peers.count() + 1).unwrap_or(u32::MAX)

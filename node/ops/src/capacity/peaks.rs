@@ -1,4 +1,4 @@
-//! The hourly peaks of this node, in memory and on its disk.
+//! The hourly peaks of this node, in memory and on disk.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,13 +10,13 @@ use super::file::{self, PeaksByHour};
 #[derive(Debug)]
 pub(super) struct PeakStore {
     hours: Mutex<PeaksByHour>,
-    /// Absent if the file must be left alone. The lock lets one write at a time.
+    /// `None` if the file must not be overwritten. The lock serializes writes.
     path: Option<Mutex<PathBuf>>,
     problem: Mutex<Option<String>>,
 }
 
 impl PeakStore {
-    /// Goes on from the file. No file keeps a node from starting.
+    /// Loads the file. An unusable file does not prevent the node from starting.
     pub(super) fn open(path: PathBuf) -> Self {
         let (hours, problem) = match file::read(&path) {
             Ok(hours) => (hours, None),
@@ -35,12 +35,12 @@ impl PeakStore {
         }
     }
 
-    /// Raises the peaks of the present hour.
+    /// Merges a sample into the peaks of its hour.
     pub(super) fn record(&self, sample: HourlyPeaks) {
         let mut hours = lock(&self.hours);
         let peaks = hours.entry(sample.hour).or_default();
         *peaks = peaks.merge(sample);
-        // By number and not by date, so that a clock that jumps ahead wipes nothing out.
+        // Evict by count rather than age, so that a clock jump does not erase the history.
         while hours.len() > MAX_HISTORY_HOURS as usize {
             let farthest = hours
                 .keys()
@@ -54,12 +54,12 @@ impl PeakStore {
         lock(&self.hours).values().copied().collect()
     }
 
-    /// Why the peaks would not outlast a restart.
+    /// Returns why the peaks cannot be persisted, if they cannot.
     pub(super) fn problem(&self) -> Option<String> {
         lock(&self.problem).clone()
     }
 
-    /// Writes the file; blocks. After a failure the next call tries again.
+    /// Writes the file, and blocks while doing so. After a failure the next call tries again.
     pub(super) fn save(&self) {
         let Some(path) = self.path.as_ref().map(lock) else {
             return;
@@ -80,7 +80,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// As the first release with this format wrote it.
+    /// A file written by the first release with this format.
     const STORED: &str = "castor-peaks 1\n500000 3 60 900 12000 450 300 180 e3daa230\n500001 3 5 70 11000 40 20 179 6f20902a\n";
 
     fn sample_at(hour: u32, sessions: u32) -> HourlyPeaks {

@@ -1,4 +1,5 @@
-//! Turns readings of counters into what happened in the last minute. Only monotonic time counts here.
+//! Computes rates over a sliding window of one minute from samples of counters. Only monotonic time
+//! is used.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -6,33 +7,31 @@ use std::time::{Duration, Instant};
 use castor_api::capacity::HourlyPeaks;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// Readings that are closer than this are not remembered, which limits their number.
+/// Samples that are closer together are not stored, which bounds their number.
 const MIN_SAMPLE_SPACING: Duration = Duration::from_secs(5);
 
 /// The counters at one moment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CounterSample {
     pub(super) at: Instant,
-    /// Nodes that may be serving, this one included.
+    /// The number of nodes that may be serving, including this one.
     pub(super) nodes: u32,
     pub(super) logins: f64,
     pub(super) tickets: f64,
-    /// Seconds of processor time.
     pub(super) cpu_secs: f64,
     pub(super) password_cpu_secs: f64,
 }
 
-/// The readings of the last minute, the oldest first.
+/// The samples of the last minute, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct RateWindow(VecDeque<CounterSample>);
 
 impl RateWindow {
-    /// Counts what happens after this reading.
     pub(super) fn starting_with(first: CounterSample) -> Self {
         Self([first].into())
     }
 
-    /// The rates of the minute that ends with this reading.
+    /// Adds a sample, and returns the rates of the minute that ends with it.
     pub(super) fn advance(&mut self, now: CounterSample) -> HourlyPeaks {
         let age = |earlier: &CounterSample| now.at.saturating_duration_since(earlier.at);
         while self.0.get(1).is_some_and(|next| age(next) >= MINUTE) {
@@ -46,7 +45,7 @@ impl RateWindow {
             self.0.push_back(now);
         }
         let earlier = self.0.front().unwrap_or(&now);
-        // The first seconds after a start do not stand for a whole minute.
+        // Do not extrapolate the first seconds after a start to a whole minute.
         let seconds = age(earlier).max(MINUTE).as_secs_f64();
         let rate = |field: fn(&CounterSample) -> f64, unit: f64| {
             let steps = self.0.iter().zip(self.0.iter().skip(1).chain([&now]));
@@ -86,7 +85,7 @@ mod tests {
             (10, 530.0, 30, 500),
             (60, 560.0, 60, 1_000),
             (70, 560.0, 30, 500),
-            // The process has stood still for ten minutes.
+            // The process was suspended for ten minutes.
             (670, 660.0, 10, 167),
         ] {
             let rates = window.advance(CounterSample {

@@ -1,7 +1,6 @@
-//! Finds the addresses of a name, and decides which ones may be called.
+//! Resolves host names, and decides which addresses may be called.
 //!
-//! The connection goes to the same address that was checked. So it does not matter if the name has another address a
-//! moment later.
+//! The connection uses the same address that was checked, so DNS rebinding has no effect.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::sync::Arc;
@@ -12,17 +11,14 @@ use tokio::sync::Semaphore;
 use super::{CallError, CallTarget, NetworkScope};
 use castor_config::Cidr;
 
-/// Most addresses of one name that are tried.
+/// The maximum number of addresses that are tried for one name.
 pub(super) const MAX_ADDRESSES: usize = 4;
 
-/// Most look-ups at the same time. The resolver of the system can block its thread for any time, even after the caller
-/// has given up.
+/// The system resolver can block its thread indefinitely, even after the caller has given up.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
-/// The network of an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddressClass {
-    /// A public address.
     Public,
     /// Private, shared, loopback or link-local address.
     Private,
@@ -43,7 +39,6 @@ impl Resolver {
         }
     }
 
-    /// Addresses of a host, found within `limit`.
     pub(super) async fn resolve(
         &self,
         host: &str,
@@ -75,7 +70,7 @@ impl Resolver {
     }
 }
 
-/// The addresses that may be called, at most [`MAX_ADDRESSES`].
+/// Keeps the addresses that may be called, at most [`MAX_ADDRESSES`].
 pub(super) fn filter_allowed(
     target: &CallTarget,
     resolved: Vec<SocketAddr>,
@@ -94,7 +89,6 @@ pub(super) fn filter_allowed(
     Ok(allowed)
 }
 
-/// Whether a call may go to an address.
 pub(super) fn may_call(ip: IpAddr, scope: NetworkScope, private: &[Cidr]) -> bool {
     match classify_address(ip) {
         AddressClass::Public => true,
@@ -106,19 +100,19 @@ pub(super) fn may_call(ip: IpAddr, scope: NetworkScope, private: &[Cidr]) -> boo
     }
 }
 
-/// What a host is, judged by its text alone.
+/// The syntactic form of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HostKind {
     /// An address, in any notation.
     Address(IpAddr),
-    /// It ends in a number but is not an address, so other programs may read it in different ways.
+    /// It ends in a number but is not a valid address, so other software may interpret it
+    /// differently.
     Ambiguous,
-    /// A name.
     Name,
 }
 
-/// Reads a host like browsers and the resolver of the system (the IPv4 parser of the WHATWG's URL standard): `127.1`,
-/// `0x7f.1` and `2130706433` are addresses as well.
+/// Parses a host as browsers and the system resolver do (the IPv4 parser of the WHATWG URL
+/// Standard): `127.1`, `0x7f.1` and `2130706433` are addresses too.
 pub(super) fn classify_host(host: &str) -> HostKind {
     if let Ok(ip) = host.parse() {
         return HostKind::Address(ip);
@@ -148,7 +142,7 @@ pub(super) fn classify_host(host: &str) -> HostKind {
     })
 }
 
-/// A number in an address: decimal, hexadecimal after `0x`, or octal after `0`.
+/// Parses one part of an address: decimal, hexadecimal after `0x`, or octal after `0`.
 fn parse_ipv4_number(text: &str) -> Option<u64> {
     let (digits, radix) = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some("") => return Some(0),
@@ -164,7 +158,7 @@ fn parse_ipv4_number(text: &str) -> Option<u64> {
     (value <= u64::from(u32::MAX)).then_some(value)
 }
 
-/// Whether a name always means the machine that looks it up.
+/// Returns whether a name always refers to the machine that resolves it.
 pub(super) fn is_local_name(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
@@ -212,7 +206,7 @@ fn classify_v6(ip: Ipv6Addr) -> AddressClass {
         (0xff00..=0xffff, _) => AddressClass::Unroutable,
         // Unique local, link-local, and the former site-local addresses.
         (0xfc00..=0xfdff | 0xfe80..=0xfeff, _) => AddressClass::Private,
-        // Translated and tunnelled IPv4 addresses; the IPv4 address at the end of the tunnel counts.
+        // Translated and tunneled addresses are classified by the embedded IPv4 address.
         (0x64, 0xff9b) if c == 0 => embedded(y, z),
         (0x2002, high) => embedded(high, c),
         (0x2001, 0..=0x1ff | 0xdb8) | (0x64, 0xff9b) | (0, _) | (0x3fff, _) => {

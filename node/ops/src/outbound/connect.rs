@@ -14,16 +14,17 @@ use super::trust::OutboundTrust;
 use super::{CallError, CallTarget, NetworkScope};
 use castor_config as config;
 
-/// Longest answer of a proxy to `CONNECT`.
+/// The size limit for a proxy's response to `CONNECT`.
 const MAX_PROXY_RESPONSE_BYTES: usize = 8192;
 
-/// A connection for HTTP.
+/// A plain or TLS stream.
 pub(super) trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ClientStream for T {}
 
 pub(super) struct OutboundConnection {
     pub(super) stream: Box<dyn ClientStream>,
-    /// Whether requests need the whole URL, because they go through a proxy without TLS.
+    /// Whether the connection goes through the proxy. Plain HTTP requests then need an absolute
+    /// URL.
     pub(super) by_proxy: bool,
 }
 
@@ -50,7 +51,8 @@ pub(super) async fn connect(
     Ok(OutboundConnection { stream, by_proxy })
 }
 
-/// The addresses of a target that may be called, or those of the proxy; says which.
+/// Returns the permitted addresses of the target, or those of the proxy. The flag is true for the
+/// proxy.
 pub(super) async fn resolve_route(
     target: &CallTarget,
     scope: NetworkScope,
@@ -82,7 +84,7 @@ pub(super) async fn resolve_route(
     }
 }
 
-/// Checks what is possible without the address, which the proxy will look up.
+/// Checks a host as far as possible without resolving it, which the proxy will do.
 fn check_unresolved(
     target: &CallTarget,
     scope: NetworkScope,
@@ -101,7 +103,7 @@ fn check_unresolved(
     Ok(())
 }
 
-/// Connects to the first address that answers.
+/// Connects to the first address that responds.
 async fn connect_tcp(
     target: &CallTarget,
     addresses: &[SocketAddr],
@@ -111,12 +113,12 @@ async fn connect_tcp(
     let stream = connection.map_err(|error: std::io::Error| {
         CallError::Connect(target.host.clone(), error.kind().to_string())
     })?;
-    // Sends each write at once; there is only one.
+    // There is only one write, so there is nothing to coalesce.
     let _ = stream.set_nodelay(true);
     Ok(stream)
 }
 
-/// Asks the proxy for a tunnel.
+/// Sends `CONNECT` to the proxy and checks its response.
 async fn open_tunnel(
     stream: &mut TcpStream,
     target: &CallTarget,
@@ -136,7 +138,7 @@ async fn open_tunnel(
     let sent = stream.write_all(request.as_bytes()).await;
     sent.map_err(|error| failed(error.kind().to_string()))?;
     let mut response = Vec::new();
-    // Reads single bytes, because the data after the head belongs to TLS.
+    // Read single bytes, because the data after the head belongs to TLS.
     while !response.ends_with(b"\r\n\r\n") {
         if response.len() >= MAX_PROXY_RESPONSE_BYTES {
             return Err(refused("its answer is too long"));
@@ -175,8 +177,8 @@ async fn start_tls(
     ))
 }
 
-/// The problem in words for operators. A common mistake in certificates made by hand gets its own text, because that of
-/// the library does not explain it.
+/// A common mistake in handmade certificates gets its own message, because that of the library does
+/// not explain it.
 fn describe_tls_error(error: &std::io::Error) -> String {
     let message = error.to_string();
     if message.contains("CaUsedAsEndEntity") {

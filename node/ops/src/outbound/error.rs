@@ -1,4 +1,4 @@
-//! Why a call got no answer, with the label for the metric.
+//! The errors of outbound calls, and their metric labels.
 
 /// The cause of a failed call. Messages contain only the host, because paths and queries may contain tickets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -12,16 +12,17 @@ pub enum CallError {
     /// Too many calls are waiting, or this one waited too long.
     #[error("too many requests to services are under way")]
     Busy,
-    /// The name has no address, or the look-up took too long.
+    /// The name has no address, or the lookup timed out.
     #[error("no address was found for {0}")]
     Dns(String),
-    /// The host is in a network where this application may not be called.
+    /// The host is in a network that this call may not reach.
     #[error("{0} is in a private network, and the service definition does not name it")]
     PrivateAddress(String),
     /// The connection was refused or failed.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, String),
-    /// The proxy refuses the connection, as with 403 or 407. That is a mistake in its settings or ours.
+    /// The proxy refused the connection, as with 403 or 407. Either the proxy or Castor is
+    /// misconfigured.
     #[error("the proxy refused {0}: {1}")]
     Proxy(String, String),
     /// The proxy cannot reach the host, or fails itself.
@@ -30,19 +31,19 @@ pub enum CallError {
     /// The certificate is not trusted or belongs to another host, or TLS failed for another reason.
     #[error("TLS with {0}: {1}")]
     Tls(String, String),
-    /// The application did not answer in time.
+    /// The server did not respond in time.
     #[error("{0} did not answer in time")]
     Timeout(String),
-    /// The answer is too large.
+    /// The response is too large.
     #[error("the answer of {0} is too large")]
     TooLarge(String),
-    /// The answer is not HTTP, or the connection broke.
+    /// The response is not HTTP, or the connection broke.
     #[error("no answer from {0}: {1}")]
     Broken(String, String),
 }
 
 impl CallError {
-    /// Label of the metric.
+    /// Returns the metric label.
     pub fn outcome(&self) -> &'static str {
         match self {
             Self::Url(_) => "bad_url",
@@ -59,7 +60,7 @@ impl CallError {
         }
     }
 
-    /// The cause in a few words, without the host.
+    /// Returns a short description without the host.
     pub fn reason(&self) -> String {
         let text = match self {
             Self::Url(detail) => return format!("the URL cannot be called: {detail}"),
@@ -79,7 +80,7 @@ impl CallError {
         text.to_owned()
     }
 
-    /// Whether the same call may succeed a little later.
+    /// Returns whether a retry may succeed.
     pub fn is_transient(&self) -> bool {
         !matches!(
             self,

@@ -1,8 +1,8 @@
-//! Metrics of calls to applications.
+//! Metrics of outbound calls.
 
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry};
 
-/// Calls, by purpose.
+/// The number and duration of calls, by purpose.
 #[derive(Clone, Debug)]
 pub struct OutboundMetrics {
     pub(super) requests: IntCounterVec,

@@ -1,16 +1,16 @@
-//! Sends the requests of this node to applications.
+//! The HTTP client for requests from this node to services and IdPs.
 //!
-//! Time, size and number of calls are limited. The address is checked before the connection, and TLS is verified.
-//! Redirects are not followed, and connections are not reused. Errors and logs contain only the host of a URL, because
-//! paths and queries may contain tickets.
+//! The duration, size and number of calls are limited. The address is checked before connecting,
+//! and TLS is verified. Redirects are not followed, and connections are not reused. Errors and logs
+//! contain only the host of a URL, because paths and queries may contain tickets.
 //!
 //! | file | subject |
 //! |---|---|
 //! | [`target`] | parses the URL |
-//! | [`address`] | which addresses may be called |
+//! | [`address`] | decides which addresses may be called |
 //! | [`connect`] | connects through the proxy, with TLS |
 //! | [`trust`] | trusted certificates |
-//! | [`slots`] | limits the calls at one time |
+//! | [`slots`] | limits concurrent calls |
 
 mod address;
 mod connect;
@@ -48,29 +48,28 @@ use address::Resolver;
 use connect::OutboundConnection;
 use slots::CallLimiter;
 
-/// Largest head of an answer.
+/// The size limit for a response head.
 const MAX_HEAD_BYTES: usize = 32 * 1024;
-/// Most headers of an answer.
 const MAX_HEADERS: usize = 100;
-/// From this length on, in bytes, a body gets all the room that it may need.
+/// When a body of unknown length reaches this size, its buffer is grown to the limit in one step.
 const LARGE_BODY_BYTES: usize = 4 << 20;
 
-/// The reason for a call; label of the metrics.
+/// The reason for a call, which is also a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallPurpose {
-    /// A session has ended.
+    /// Back-channel logout.
     Logout,
-    /// A proxy-granting ticket has to be delivered.
+    /// Delivery of a proxy-granting ticket.
     ProxyCallback,
-    /// Metadata of SAML applications is fetched.
+    /// A fetch of SAML metadata.
     Metadata,
-    /// A provider at which people sign in is asked.
+    /// A request to an external IdP.
     Upstream,
-    /// Duo is asked.
+    /// A request to Duo.
     Duo,
-    /// A REST service checks a password.
+    /// A password check by a REST service.
     Password,
-    /// The login hook is called.
+    /// The login hook.
     Hook,
 }
 
@@ -93,7 +92,8 @@ impl CallPurpose {
 pub enum NetworkScope {
     /// Public networks, and `outbound.private_networks`.
     Public,
-    /// Also private, loopback and link-local networks, because the service definition names this very host.
+    /// Also private, loopback and link-local networks. For hosts that a service definition names
+    /// explicitly.
     AllowPrivate,
 }
 
@@ -107,7 +107,7 @@ pub struct PostBody {
 }
 
 impl PostBody {
-    /// An encoded form.
+    /// Wraps a URL-encoded form.
     pub fn form(content: impl Into<Bytes>) -> Self {
         Self {
             media_type: "application/x-www-form-urlencoded",
@@ -116,7 +116,7 @@ impl PostBody {
     }
 }
 
-/// A request to an application.
+/// An outgoing HTTP request.
 #[derive(Clone)]
 pub struct OutboundRequest {
     /// The reason for the call.
@@ -129,33 +129,33 @@ pub struct OutboundRequest {
     pub allow_http: bool,
     /// The body of a POST, sent in one write with its head. Without it, the request is a GET.
     pub body: Option<PostBody>,
-    /// Most bytes of the answer's body to read; 0 to ignore the body.
+    /// The size limit for the response body. With 0 the body is ignored.
     pub max_response_bytes: usize,
 }
 
-/// How slowly a long answer may come.
+/// The time limits for a large response.
 #[derive(Debug, Clone, Copy)]
 pub struct DownloadTimeouts {
-    /// For the head of the answer, and then for each `step` of its body.
+    /// The limit for the response head, and then for each `step_bytes` of the body.
     pub stall: Duration,
-    /// In bytes.
+    /// The minimum progress within each `stall` period.
     pub step_bytes: usize,
-    /// For the whole body.
+    /// The limit for the whole body.
     pub total: Duration,
 }
 
-/// The answer of an application.
+/// The response to an outgoing request.
 #[derive(Debug, Clone)]
 pub struct OutboundResponse {
     /// The status. A redirect is not followed, so its status appears here.
     pub status: StatusCode,
     /// Its headers.
     pub headers: HeaderMap,
-    /// The body; empty if `answer_max` was 0.
+    /// Empty if `max_response_bytes` was 0.
     pub body: Bytes,
 }
 
-/// Calls applications; cheap to clone.
+/// The HTTP client; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct OutboundClient {
     shared: Arc<ClientInner>,
@@ -175,7 +175,7 @@ struct ClientInner {
 }
 
 impl OutboundClient {
-    /// Creates a caller that follows `config`, also after a reload.
+    /// Creates a client that follows `config` across reloads.
     pub fn new(config: LiveConfig, trust: OutboundTrust, metrics: OutboundMetrics) -> Self {
         Self {
             shared: Arc::new(ClientInner {
@@ -195,7 +195,7 @@ impl OutboundClient {
         self.shared.trust.store(Arc::new(trust));
     }
 
-    /// Whether a call to this host would be tried at all; calls nobody.
+    /// Returns whether a call to this host would be permitted, without connecting.
     pub async fn allows(&self, target: &CallTarget, scope: NetworkScope) -> bool {
         let shared = &*self.shared;
         let config = shared.config.load().outbound.clone();
@@ -203,21 +203,21 @@ impl OutboundClient {
         route.is_ok()
     }
 
-    /// Calls an application; takes at most `outbound.timeout`.
+    /// Sends a request, and takes at most `outbound.timeout`.
     ///
-    /// Cancel safe: a call that is dropped ends its connection.
+    /// Cancel safe: dropping the future closes the connection.
     ///
     /// # Errors
-    /// [`CallError`]; an answer with any status is not an error.
+    /// [`CallError`]. An HTTP error status is not an error.
     #[boxed]
     pub async fn call(&self, call: OutboundRequest) -> Result<OutboundResponse, CallError> {
         self.download(call, HeaderMap::new(), None).await
     }
 
-    /// The same with further headers, and with other limits of time for an answer that may be long.
+    /// Like `call`, with additional headers and optional time limits for a large response.
     ///
     /// # Errors
-    /// [`CallError`]; an answer with any status is not an error.
+    /// [`CallError`]. An HTTP error status is not an error.
     #[boxed]
     pub async fn download(
         &self,
@@ -249,10 +249,11 @@ impl OutboundClient {
     }
 }
 
-/// Calls to IdPs and Duo that may run at once, at least. A whole class returns from one provider within a second.
+/// The minimum concurrency for calls to IdPs and Duo. A whole class of students may return from one
+/// IdP within a second.
 const MIN_LOGIN_SLOTS: usize = 512;
 
-/// The label for an answered call.
+/// Returns the metric label for a status.
 fn status_class(status: StatusCode) -> &'static str {
     match status.as_u16() {
         200..=299 => "2xx",
@@ -327,13 +328,13 @@ impl ClientInner {
     }
 }
 
-/// An answer whose body is still to come.
+/// A response whose body has not been read yet.
 struct OpenResponse {
     response: http::Response<hyper::body::Incoming>,
     _driver: AbortOnDrop,
 }
 
-/// Sends one request and reads the head of its answer.
+/// Sends the request and reads the response head.
 async fn send_request(
     call: &OutboundRequest,
     headers: HeaderMap,
@@ -344,14 +345,15 @@ async fn send_request(
     let mut request = build_request(call, connected.by_proxy)?;
     request.headers_mut().extend(headers);
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
-        // Sends head and body in one write, because some applications read a posted body only once.
+        // Send head and body in one write, because some services read a posted body with a single
+        // read.
         .writev(false)
         .max_buf_size(MAX_HEAD_BYTES)
         .max_headers(MAX_HEADERS)
         .handshake(TokioIo::new(connected.stream))
         .await
         .map_err(|error| broken(&error))?;
-    // The answer shows whether the connection failed.
+    // A connection error also surfaces in the response.
     let driver = tokio::spawn(async move { drop(connection.await) });
     let driver = AbortOnDrop(driver);
     let response = sender.send_request(request).await;
@@ -361,7 +363,7 @@ async fn send_request(
     })
 }
 
-/// Reads the body of an answer, as long as it makes progress.
+/// Reads the response body, and fails if it stalls.
 async fn read_body(
     call: &OutboundRequest,
     pending: OpenResponse,
@@ -378,7 +380,7 @@ async fn read_body(
         });
     }
     let mut body = Limited::new(body, call.max_response_bytes);
-    // A long body is in memory only once.
+    // Preallocate, so that a large body is never copied.
     let length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut buffer = Vec::with_capacity(length.min(call.max_response_bytes));
     let mut progress = (clock::timer_now(), 0);
@@ -387,7 +389,8 @@ async fn read_body(
             progress = (clock::timer_now(), buffer.len());
         }
         if length == 0 && buffer.len() >= LARGE_BODY_BYTES {
-            // The system gives memory only where something is written. If it refuses, the text grows in steps.
+            // The kernel commits only the pages that are written. If the reservation fails, the
+            // buffer grows in steps.
             let _ = buffer.try_reserve_exact(call.max_response_bytes.saturating_sub(buffer.len()));
         }
         let remaining = timeouts.stall.saturating_sub(progress.0.elapsed());
@@ -410,7 +413,7 @@ async fn read_body(
     })
 }
 
-/// Why the exchange failed, without any data that was sent or received.
+/// Describes an error without any of the data that was sent or received.
 fn describe_error(error: &hyper::Error) -> String {
     let description = match () {
         () if error.is_parse() => "it is not HTTP",

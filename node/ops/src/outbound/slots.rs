@@ -1,4 +1,4 @@
-//! Limits the number of calls at one time, in total and for each host.
+//! Limits the number of concurrent calls, in total and for each host.
 //!
 //! A call waits for its host first, so that a slow host delays only its own calls.
 
@@ -9,15 +9,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::CallError;
 
-/// Most calls that run or wait; further ones fail at once. This also limits the number of hosts kept here.
+/// The limit on running and waiting calls. Further calls fail immediately. This also bounds the
+/// number of host entries.
 const MAX_PENDING_CALLS: usize = 4096;
 
-/// The permits for calls.
 #[derive(Debug)]
 pub(super) struct CallLimiter {
     admitted: Arc<Semaphore>,
     global: Arc<Semaphore>,
-    /// The number of permits in `all`.
+    /// The number of permits in `global`.
     size: Mutex<usize>,
     hosts: Arc<Mutex<BTreeMap<String, HostLimit>>>,
 }
@@ -66,8 +66,8 @@ impl CallLimiter {
         }
     }
 
-    /// Waits until fewer than `most` calls run, and fewer than `per_host` to this host; cancel safe. A host that is being
-    /// called keeps the limit that it had.
+    /// Waits until fewer than `limit` calls are running, and fewer than `per_host` to this host.
+    /// Cancel safe. A host with active calls keeps its previous limit.
     pub(super) async fn acquire(
         &self,
         host: &str,

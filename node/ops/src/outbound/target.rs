@@ -6,7 +6,7 @@ use http::Uri;
 
 use super::CallError;
 
-/// Longest URL, including what the caller added.
+/// Includes any parameters that the caller has added.
 const MAX_URL_BYTES: usize = 8192;
 
 /// The destination of a call.
@@ -20,7 +20,7 @@ pub struct CallTarget {
     pub(super) path: String,
 }
 
-/// Leaves out the path, because it may contain a ticket.
+/// Omits the path, because it may contain a ticket.
 impl std::fmt::Debug for CallTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "CallTarget({}:{})", self.host, self.port)
@@ -28,7 +28,7 @@ impl std::fmt::Debug for CallTarget {
 }
 
 impl CallTarget {
-    /// Whether both URLs name the same host, whatever the port.
+    /// Returns whether both URLs have the same host, ignoring the port.
     pub fn has_same_host(&self, other: &Self) -> bool {
         self.host == other.host
     }
@@ -91,17 +91,17 @@ impl CallTarget {
         })
     }
 
-    /// Whether the scheme is https.
+    /// Returns whether the scheme is https.
     pub fn is_tls(&self) -> bool {
         self.tls
     }
 
-    /// The host, in lower case.
+    /// Returns the host, in lower case.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// Whether the host is `localhost` or a loopback address.
+    /// Returns whether the host is `localhost` or a loopback address.
     pub(super) fn is_loopback(&self) -> bool {
         let address = self.host.parse::<IpAddr>();
         address.map_or(self.host == "localhost", |ip| {
@@ -109,12 +109,12 @@ impl CallTarget {
         })
     }
 
-    /// Host and port as in a `CONNECT` line.
+    /// Returns the host and port as in a `CONNECT` line.
     pub(super) fn authority(&self) -> String {
         format!("{}:{}", self.bracketed_host(), self.port)
     }
 
-    /// The value of the header `Host`; it has the port only if it is not the default one.
+    /// Returns the value of the `Host` header, which omits a default port.
     pub(super) fn host_header(&self) -> String {
         match (self.tls, self.port) {
             (true, 443) | (false, 80) => self.bracketed_host(),

@@ -1,4 +1,4 @@
-//! Calls to listeners on loopback: plain, TLS, and through a proxy.
+//! Tests calls to listeners on loopback: plain, with TLS, and through a proxy.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +18,7 @@ use castor_config::value::SettingValue as _;
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// Creates a caller; `tune` changes its configuration.
+/// Creates a client with a modified configuration.
 fn outbound_with(
     ca_file: Option<&Path>,
     configure: impl FnOnce(&mut Config),
@@ -83,7 +83,7 @@ async fn read_head<S: AsyncRead + Unpin>(stream: &mut S) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// Answers every connection with `answer`.
+/// Starts a listener that sends `response` on every connection.
 async fn serve_fixed(response: impl Into<String>) -> SocketAddr {
     let response: String = response.into();
     listen(move |mut stream| {
@@ -96,7 +96,7 @@ async fn serve_fixed(response: impl Into<String>) -> SocketAddr {
     .await
 }
 
-/// Reads a request like an application that expects it in one read. Returns the size of each read and all data.
+/// Reads one request, responds, and returns the data of each read.
 async fn record_reads<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Vec<String> {
     let mut reads = Vec::new();
     let mut buffer = vec![0; 65_536];
@@ -157,7 +157,7 @@ impl TestCa {
     }
 }
 
-/// A TLS listener that reports the reads of each connection.
+/// Starts a TLS listener that reports the reads of each connection.
 async fn tls_server(
     acceptor: TlsAcceptor,
 ) -> (SocketAddr, tokio::sync::mpsc::Receiver<Vec<String>>) {
@@ -462,7 +462,7 @@ async fn errors_do_not_contain_query() {
     assert!(!output.contains("secret"), "{output}");
 }
 
-/// A proxy that answers `CONNECT` with a tunnel to `to`, and reports each request head.
+/// Starts a proxy that tunnels every `CONNECT` to `target`, and reports each request head.
 async fn start_proxy(target: SocketAddr) -> (SocketAddr, tokio::sync::mpsc::Receiver<String>) {
     let (sender, heads) = tokio::sync::mpsc::channel(8);
     let address = listen(move |mut stream| {

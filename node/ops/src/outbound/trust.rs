@@ -1,4 +1,4 @@
-//! The certificate authorities that are trusted for applications: those of the system and `outbound.ca_file`. Also the
+//! The CAs that outbound calls trust, from the system and from `outbound.ca_file`, and the
 //! credentials for the proxy.
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
 
-/// The trusted authorities; cheap to clone.
+/// The TLS client configuration and the proxy credentials; cheap to clone.
 #[derive(Clone)]
 pub struct OutboundTrust {
     pub(super) config: Arc<ClientConfig>,
@@ -29,7 +29,7 @@ impl std::fmt::Debug for OutboundTrust {
     }
 }
 
-/// What is wrong with a file of `[outbound]`, in one line with the remedy.
+/// An error in a file of `[outbound]`. The message includes the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("outbound.{key}: {message}")]
 pub struct TrustError {
@@ -50,7 +50,7 @@ impl OutboundTrust {
     /// Reads all files that the settings name.
     ///
     /// # Errors
-    /// One of them cannot be used.
+    /// Fails if one of them is unusable.
     pub fn from_settings(settings: &OutboundConfig) -> Result<Self, TrustError> {
         let proxy_authorization = settings
             .proxy_credentials_file
@@ -63,10 +63,10 @@ impl OutboundTrust {
         })
     }
 
-    /// Reads the authorities of the system and those in `ca_file`.
+    /// Loads the system's CAs and those in `ca_file`.
     ///
     /// # Errors
-    /// `ca_file` cannot be read or contains no usable certificate.
+    /// Fails if `ca_file` cannot be read or contains no usable certificate.
     pub fn load(ca_file: Option<&Path>) -> Result<Self, TrustError> {
         let roots = load_root_store(ca_file)?;
         if roots.is_empty() {
@@ -108,10 +108,10 @@ fn read_proxy_credentials(path: &Path) -> Result<HeaderValue, TrustError> {
     Ok(value)
 }
 
-/// The authorities of the system and those in `ca_file`.
+/// Returns the system's CAs and those in `ca_file`.
 ///
 /// # Errors
-/// As [`OutboundTrust::load`].
+/// As for [`OutboundTrust::load`].
 pub fn load_root_store(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> {
     let mut roots = RootCertStore::empty();
     let system = rustls_native_certs::load_native_certs();

@@ -1,4 +1,4 @@
-//! Makes connections and large request bodies wait while their share of the memory is in use.
+//! Delays connections and large request bodies while their memory budget is exhausted.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -11,14 +11,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::capacity::MemoryBudget;
 
-/// A body up to this size is part of its connection's share, so logins never wait behind slow uploads.
+/// A body up to this size is covered by its connection's budget, so logins never wait behind slow
+/// uploads.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 /// The longest SAML response, which may exceed `http.max_body`.
 const MAX_SAML_BODY_BYTES: u64 = 1 << 20;
-/// A body exists raw, decoded and parsed.
+/// A body is in memory in raw, decoded and parsed form.
 const BODY_COPIES: u64 = 3;
 
-/// What the listeners for users share.
+/// The memory permits that all public listeners share.
 #[derive(Debug)]
 pub struct AdmissionControl {
     connections: Arc<Semaphore>,
@@ -44,12 +45,13 @@ impl AdmissionControl {
         Arc::clone(&self.connections).acquire_owned().await.ok()
     }
 
-    /// Whether keep-alive must stop, because idle connections would lock out new ones.
+    /// Returns whether keep-alive must stop, because idle connections would lock out new ones.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.connections.available_permits() < self.spare_connections
     }
 
-    /// Makes a body wait for its share once it has proved large. One of unknown length is taken for the longest.
+    /// Makes a body wait for a permit once it turns out to be large. An unknown length is treated
+    /// as the maximum.
     pub(super) fn admit_body(&self, body: Body) -> (Body, Option<BodyPermit>) {
         let length = body.size_hint().exact().unwrap_or(u64::MAX);
         if length <= SMALL_BODY_BYTES {
@@ -70,7 +72,7 @@ impl AdmissionControl {
     }
 }
 
-/// Hold it until the request is answered.
+/// Must be held until the response is ready.
 pub(super) type BodyPermit = Arc<OnceLock<Option<OwnedSemaphorePermit>>>;
 
 struct AdmittedBody<F> {

@@ -14,10 +14,10 @@ use rustix::io::Errno;
 /// The kernel's name for the access control list of a file.
 const ACL_XATTR: &str = "system.posix_acl_access";
 const ACL_VERSION: [u8; 4] = [2, 0, 0, 0];
-/// Longest list that is read, in bytes: 127 groups and users in addition to those of the file.
+/// Enough for 127 entries.
 const MAX_ACL_BYTES: usize = 1024;
 
-/// Kinds of entries, with the kernel's numbers, by which it sorts them.
+/// The kernel's entry tags, by which entries must be sorted.
 const OWNER: u16 = 0x01;
 const OWNING_GROUP: u16 = 0x04;
 const GROUP: u16 = 0x08;
@@ -59,7 +59,7 @@ pub(super) fn grant_socket_access(path: &Path, group: u32) -> io::Result<()> {
 /// Adds `group` to the access control list of `path`, with the given permission bits.
 fn add_acl_entry(path: &Path, group: u32, bits: u16) -> io::Result<()> {
     let mut acl = read_acl(path)?;
-    // Permissions that the old mask took away must not come back.
+    // Permissions that the old mask denied must stay denied.
     let mask = acl.iter().find(|(kind, ..)| *kind == MASK);
     let mask = mask.map_or(0o7, |(_, bits, _)| *bits);
     for (_, bits, _) in acl.iter_mut().filter(|e| !matches!(e.0, OWNER | OTHERS)) {
@@ -80,7 +80,7 @@ fn add_acl_entry(path: &Path, group: u32, bits: u16) -> io::Result<()> {
     Ok(setxattr(path, ACL_XATTR, &bytes, XattrFlags::empty())?)
 }
 
-/// The present access control list, or one made from the mode.
+/// Returns the current ACL, or derives one from the mode.
 fn read_acl(path: &Path) -> io::Result<Vec<(u16, u16, u32)>> {
     let mut bytes = [0; MAX_ACL_BYTES];
     match getxattr(path, ACL_XATTR, &mut bytes) {

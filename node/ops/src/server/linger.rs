@@ -1,8 +1,9 @@
-//! Reads the rest of a request after it was answered early.
+//! Drains the rest of a request body after an early response.
 //!
-//! A body that is too large gets its answer at once, while the client is still sending. If the connection closed then,
-//! the data still on its way would cause a reset, and the client would lose the answer: a proxy would report 502
-//! instead of 413. So the rest is read and discarded, for a limited time.
+//! An oversized body is rejected immediately, while the client is still sending. Closing the
+//! connection then would cause a TCP reset, and the client would lose the response: a proxy would
+//! report 502 instead of 413. The rest of the body is therefore read and discarded, for a limited
+//! time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 
-/// How long the rest of a body is read.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether the client is still sending a body that was answered early. The connection cannot be used again then.
+/// Set if the response was sent before the body was read completely. The connection cannot be
+/// reused then.
 #[derive(Clone, Default)]
 pub(super) struct UnreadBodyFlag(Arc<AtomicBool>);
 
@@ -29,7 +30,7 @@ impl UnreadBodyFlag {
     }
 }
 
-/// The body of a request. If it is dropped early, its rest is still read.
+/// A request body that is drained in the background if it is dropped early.
 pub(super) struct LingeringBody {
     /// `None` after it was read or dropped.
     body: Option<Incoming>,
@@ -39,7 +40,7 @@ pub(super) struct LingeringBody {
 }
 
 impl LingeringBody {
-    /// Wraps the body of a request with these headers. Sets `left` if it is dropped early.
+    /// Wraps a request body. `unread` is set if the body is dropped early.
     pub(super) fn new(body: Incoming, headers: &HeaderMap, unread: UnreadBodyFlag) -> Self {
         Self {
             body: Some(body),
@@ -83,7 +84,7 @@ impl Drop for LingeringBody {
     fn drop(&mut self) {
         let rest = self.body.take();
         let rest = rest.filter(|body| self.is_sending && !body.is_end_stream());
-        // Without a runtime the program is about to exit.
+        // Without a runtime the process is about to exit.
         if let (Some(mut rest), Ok(runtime)) = (rest, Handle::try_current()) {
             self.unread.0.store(true, Ordering::Relaxed);
             // This task ends with its connection at the latest, so the limit on connections applies to it.

@@ -17,7 +17,6 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use super::peer::PeerAddress;
 use castor_config::ListenAddress;
 
-/// Most connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
 
 /// Why a listener could not be bound.
@@ -29,7 +28,7 @@ pub struct BindError {
 }
 
 impl BindError {
-    /// Whether the error will occur again at the next start, until the configuration changes.
+    /// Returns whether the error will recur at every start until the configuration changes.
     pub fn is_permanent(&self) -> bool {
         use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
         let kind = self.error.kind();
@@ -67,18 +66,18 @@ enum BoundSocket {
     Simulated(Box<dyn SimulatedListener>),
 }
 
-/// A source of connections other than the system: a simulated network.
+/// A source of connections from a simulated network.
 pub trait SimulatedListener: fmt::Debug + Send + Sync {
     /// Accepts the next connection.
     fn accept(&self) -> AcceptFuture<'_>;
 }
 
-/// A connection of a [`SimulatedListener`] network.
+/// A connection from a [`SimulatedListener`].
 pub trait SimulatedStream: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin> SimulatedStream for T {}
 
-/// The next connection of a [`SimulatedListener`] network, and its client.
+/// Resolves to the next simulated connection and its client address.
 pub type AcceptFuture<'a> =
     Pin<Box<dyn Future<Output = io::Result<(Box<dyn SimulatedStream>, SocketAddr)>> + Send + 'a>>;
 
@@ -152,8 +151,8 @@ fn bind_unix(path: &Path, group: Option<u32>) -> io::Result<Listener> {
         }
         std::fs::remove_file(path)?;
     }
-    // Binds under another name first, so that no client can connect before the mode is right. The name is short,
-    // because a path of the greatest length must still fit.
+    // Bind under a temporary name, so that no client can connect before the mode is set. The name
+    // is short, so that it fits even if the path has the maximum length.
     let temporary = path.with_file_name(format!(".{}", std::process::id()));
     let _ = std::fs::remove_file(&temporary);
     let socket = UnixListener::bind(&temporary)?;
@@ -200,7 +199,7 @@ impl Listener {
         }
     }
 
-    /// The address of the listener; the real port if port 0 was requested.
+    /// Returns the bound address, with the real port if port 0 was requested.
     pub fn listen(&self) -> &ListenAddress {
         &self.listen
     }
@@ -209,7 +208,7 @@ impl Listener {
         match &self.socket {
             BoundSocket::Tcp(socket) => {
                 let (stream, address) = socket.accept().await?;
-                // Answers are small and complete, so waiting for more data would only delay them.
+                // Responses are small and complete, so waiting for more data would only delay them.
                 stream.set_nodelay(true)?;
                 Ok((AcceptedStream::Tcp(stream), PeerAddress::Tcp(address)))
             }

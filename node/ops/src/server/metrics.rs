@@ -6,7 +6,7 @@ use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 #[derive(Clone, Debug)]
 pub struct ServerMetrics {
     open: IntGaugeVec,
-    /// The same under the name that it had first. OpenMetrics counts it as the name of [`Self::accepted`], too.
+    /// The same gauge under its older name, which in OpenMetrics conflicts with [`Self::accepted`].
     legacy_open: IntGaugeVec,
     pub(super) accepted: IntCounterVec,
     pub(super) ended: IntCounterVec,
@@ -56,7 +56,7 @@ impl ServerMetrics {
             ended,
         })
     }
-    /// The gauges of open connections at `listener`.
+    /// Returns the gauges of open connections for `listener`.
     pub(super) fn open_gauges(&self, listener: &str) -> [IntGauge; 2] {
         [&self.open, &self.legacy_open].map(|gauge| gauge.with_label_values(&[listener]))
     }

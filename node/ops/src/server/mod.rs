@@ -1,8 +1,10 @@
-//! Accepts connections over TCP, TLS and Unix sockets, and limits their number, size and time.
+//! The HTTP server. It accepts connections over TCP, TLS and Unix sockets, and limits their number,
+//! size and duration.
 //!
-//! [`Listener`] binds an address, and [`run`] serves a router on it until it is told to stop. Each request has a
-//! [`Peer`] extension with the other end of its connection; `web::client_ip` finds the client behind a proxy. The
-//! server speaks HTTP/1.1 only, like proxies to their upstreams.
+//! [`Listener`] binds an address, and [`run`] serves a router on it until it is stopped. Each
+//! request has a [`Peer`] extension with the other end of its connection; `web::client_ip` finds
+//! the client behind a proxy. Only HTTP/1.1 is supported, which is what proxies use for their
+//! upstreams.
 
 mod admission;
 mod group;

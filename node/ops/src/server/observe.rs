@@ -1,8 +1,8 @@
 //! Counts requests and measures their duration, by endpoint.
 //!
-//! A request that exceeds its time limit counts as 503, which is its answer. If the client disconnects first, the
-//! request does not count. The endpoint is the pattern of the route and not the requested path, so that clients cannot
-//! fill the metrics with invented paths.
+//! A request that times out is counted with its status 503. If the client disconnects first, the
+//! request is not counted. The endpoint label is the route pattern rather than the requested path,
+//! so that clients cannot create arbitrary labels.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,8 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry};
 
 use castor_util::clock;
 
-/// Upper bounds in seconds. A validation takes far less than a millisecond, a sign-in tens of milliseconds.
+/// Upper bounds in seconds. A validation takes far less than a millisecond, a login tens of
+/// milliseconds.
 const BUCKETS: [f64; 15] = [
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
     10.0,
@@ -69,13 +70,13 @@ impl RequestMetrics {
     }
 }
 
-/// Request extension by which the listener marks a request that exceeded its time limit and gets 503. That ends the
-/// connection, so its requests share one mark.
+/// A request extension that the listener sets when a request times out. A timeout closes the
+/// connection, so its requests can share one flag.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TimeoutFlag(Arc<AtomicBool>);
 
 impl TimeoutFlag {
-    /// Sets the mark. Call it before the work on the request is dropped.
+    /// Must be called before the handler's future is dropped.
     pub(super) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -85,7 +86,7 @@ impl TimeoutFlag {
     }
 }
 
-/// A running request. It is counted when it ends, even if its time limit ends it.
+/// A running request. It is counted on drop, so that timeouts are included.
 pub struct RequestObservation {
     metrics: RequestMetrics,
     started: Instant,
@@ -96,12 +97,12 @@ pub struct RequestObservation {
 }
 
 impl RequestObservation {
-    /// When the request arrived.
+    /// Returns when the request arrived.
     pub fn started(&self) -> Instant {
         self.started
     }
 
-    /// Counts the request with the status of its answer.
+    /// Counts the request with the status of its response.
     pub fn finish(mut self, response: &Response) {
         self.code = Some(response.status());
     }
@@ -111,7 +112,7 @@ impl Drop for RequestObservation {
     fn drop(&mut self) {
         let timed_out = self.timeout_flag.as_ref().is_some_and(TimeoutFlag::is_set);
         let timeout_status = timed_out.then_some(StatusCode::SERVICE_UNAVAILABLE);
-        // The client has disconnected and got no answer.
+        // The client disconnected before there was a response.
         let Some(code) = self.code.or(timeout_status) else {
             return;
         };

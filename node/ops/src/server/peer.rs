@@ -33,7 +33,7 @@ pub enum PeerAddress {
 }
 
 impl Peer {
-    /// The address without the port, with IPv4 in its usual form; `None` for a Unix socket.
+    /// Returns the IP address in canonical form, or `None` for a Unix socket.
     pub fn ip(&self) -> Option<IpAddr> {
         match self.address {
             PeerAddress::Tcp(address) => Some(address.ip().to_canonical()),
@@ -41,7 +41,8 @@ impl Peer {
         }
     }
 
-    /// Whether the peer is on this machine. The sidecar of a service mesh forwards remote requests from other loopback addresses.
+    /// Returns whether the peer is on this machine. Only `127.0.0.1` and `::1` qualify, because the
+    /// sidecar of a service mesh forwards remote requests from other loopback addresses.
     pub fn is_local(&self) -> bool {
         self.ip()
             .is_none_or(|ip| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST)

@@ -1,9 +1,10 @@
-//! The accept loop. It runs one task for each connection and limits their number and time.
+//! The accept loop. It runs one task for each connection, and limits their number and duration.
 //!
-//! A stop loses no request of a proxy that reuses its connections. While `closing` returns true, every answer has
-//! `Connection: close`. [`RunningListener::stop`] then serves the connections that the system has already accepted, and accepts
-//! no others. For a moment it still answers new requests on open connections. After that it closes idle connections,
-//! waits for busy ones, and cuts those that are left at the deadline.
+//! A graceful stop loses no request from a proxy that reuses connections. While `closing` returns
+//! true, every response has `Connection: close`. [`RunningListener::stop`] then serves the
+//! connections in the accept queue, and accepts no others. It briefly keeps serving new requests on
+//! open connections. After that it closes idle connections, waits for busy ones, and aborts any
+//! that remain at the deadline.
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -34,25 +35,26 @@ use super::timeouts::{ConnectionState, ConnectionTimeouts, TimeoutStream};
 use super::tls::TlsAcceptor;
 use castor_config::HttpConfig;
 
-/// Most headers of a request; more are answered with 431.
+/// A request with more headers gets status 431.
 const MAX_HEADERS: usize = 64;
-/// Longest head of a request in bytes: enough for a long service URL, encoded twice, and cookies.
+/// Enough for a long service URL, encoded twice, and cookies.
 const MAX_HEAD_BYTES: usize = 64 << 10;
-/// Pause after a failed accept. The process has probably no file descriptors left and must free some first.
+/// The pause after a failed accept. The process has probably run out of file descriptors and must
+/// free some first.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long open connections may bring another request when the listener stops. A proxy that uses a connection does so
-/// within this time, so an idle one can be closed afterwards.
+/// How long open connections may still send a request when the listener stops. A proxy that is
+/// about to use a connection does so within this time, so an idle one can be closed afterwards.
 const SHUTDOWN_LINGER: Duration = Duration::from_secs(1);
 
 /// The limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct ListenerLimits {
-    /// Most connections at one time.
+    /// The maximum number of concurrent connections.
     pub connections: usize,
     /// Time for a request head, and for a TLS handshake.
     pub head: Duration,
-    /// Time for a request's body and answer.
+    /// Time for reading a request body and producing the response.
     pub request: Duration,
     /// Longest pause between two requests.
     pub idle: Duration,
@@ -80,11 +82,11 @@ pub struct ListenerOptions {
     pub admission: Option<Arc<AdmissionControl>>,
     /// TLS; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
-    /// Whether answers ask the client to close the connection.
+    /// Whether responses ask the client to close the connection.
     pub closing: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Whether a connection from this address is closed before the TLS handshake.
     pub should_reject: Option<Arc<dyn Fn(IpAddr) -> bool + Send + Sync>>,
-    /// Time that a request gets beyond [`ListenerLimits::request`], by settings that can be reloaded.
+    /// Additional time beyond [`ListenerLimits::request`], from reloadable settings.
     pub extra_time: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
     /// Metrics.
     pub metrics: ServerMetrics,
@@ -93,9 +95,9 @@ pub struct ListenerOptions {
 /// The stages of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ListenerStage {
-    /// It accepts connections.
+    /// Connections are accepted.
     Serving,
-    /// It accepts no new connections, and answers close the open ones.
+    /// No new connections are accepted, and responses close the open ones.
     Lingering,
     /// Open connections close as soon as they are idle.
     Closing,
@@ -110,7 +112,8 @@ pub struct RunningListener {
 }
 
 impl RunningListener {
-    /// Stops accepting, lets busy connections finish until `grace` has passed, then cuts the rest.
+    /// Stops accepting, lets busy connections finish until `grace` has passed, and then aborts the
+    /// rest.
     ///
     /// *Cancel safety*: dropping the future leaves the connections to finish on their own.
     pub async fn stop(self, grace: Duration) {
@@ -144,7 +147,7 @@ async fn join_all(connections: &mut JoinSet<()>) {
     while connections.join_next().await.is_some() {}
 }
 
-/// Serves `router` on `listener` in tasks of its own.
+/// Serves `router` on `listener` in background tasks.
 pub fn run(listener: Listener, router: Router, options: ListenerOptions) -> RunningListener {
     let (sender, stage) = watch::channel(ListenerStage::Serving);
     let name = options.name;
@@ -208,8 +211,8 @@ async fn accept_loop(
             }
         }
     }
-    // For their clients, connections in the queue of the system are open. Closing the listener now would reset them,
-    // and their requests would be lost.
+    // Clients consider the connections in the accept queue open. Closing the listener now would
+    // reset them and lose their requests.
     while let Ok(slot) = Arc::clone(&slots).try_acquire_owned() {
         match tokio::time::timeout(Duration::ZERO, listener.accept()).await {
             Ok(Ok(accepted)) => spawn_connection(accepted, (Some(slot), None), &stage),
@@ -314,7 +317,8 @@ impl Connection {
         builder
             .max_headers(MAX_HEADERS)
             .max_buf_size(MAX_HEAD_BYTES)
-            // `Timed` distinguishes an idle connection from an incomplete head; the timer of hyper does not.
+            // `TimeoutStream` distinguishes an idle connection from an incomplete head, which
+            // hyper's timer does not.
             .header_read_timeout(None);
         let mut connection = std::pin::pin!(builder.serve_connection(io, service));
         let closing = async {

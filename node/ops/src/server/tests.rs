@@ -115,7 +115,7 @@ impl TestServer {
             .get()
     }
 
-    /// The counted requests by endpoint and code, and the measured durations by endpoint.
+    /// Returns the request counts by endpoint and code, and the duration samples by endpoint.
     fn request_metrics(&self) -> (Vec<String>, Vec<String>) {
         let (mut requests, mut durations) = (Vec::new(), Vec::new());
         for family in self.registry.gather() {
@@ -149,7 +149,7 @@ impl TestServer {
     }
 }
 
-/// Sends a GET and reads one whole answer with a Content-Length.
+/// Sends a GET and reads one complete response.
 async fn send_get<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, path: &str) -> String {
     let head = format!("GET {path} HTTP/1.1\r\nHost: t\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -177,7 +177,7 @@ async fn read_response<S: AsyncRead + Unpin>(stream: &mut S) -> String {
     }
 }
 
-/// Seconds until the server closes the connection, and what it sent before.
+/// Returns the seconds until the server closes the connection, and the data sent before.
 async fn wait_for_close<S: AsyncRead + Unpin>(stream: &mut S) -> (u64, String) {
     let started = clock::timer_now();
     let mut rest = Vec::new();
@@ -271,7 +271,7 @@ async fn client_still_sending_oversized_body_receives_413() {
     let mut stream = server.connect().await;
     let head = "POST /body HTTP/1.1\r\nHost: t\r\nContent-Length: 33554432\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    // Sends everything before it reads the answer, like a proxy.
+    // Send the whole body before reading the response, as a proxy does.
     let part = vec![b'x'; 1 << 20];
     for _ in 0..32 {
         stream.write_all(&part).await.unwrap();

@@ -1,9 +1,9 @@
-//! A connection that closes when its client is too slow.
+//! Closes connections whose client is too slow.
 //!
-//! hyper has a single timer for the wait between requests and for the head of a request. With it, idle connections of a
-//! proxy would close as early as incomplete heads. Here an idle connection may wait for `idle`, a head must be complete
-//! within `head`, and a client that stops reading has `stall`. While a request is being answered, nothing is read and
-//! no timer runs here; the server limits that time itself.
+//! hyper has a single timer for both the wait between requests and the request head, so it would
+//! close a proxy's idle connections as early as incomplete heads. Here an idle connection may wait
+//! for `idle`, a head must be complete within `head`, and a client that stops reading has `stall`.
+//! No read timer runs while a request is being handled, because the server limits that time itself.
 
 use std::io;
 use std::pin::Pin;
@@ -17,7 +17,6 @@ use tokio::time::{Instant, Sleep};
 
 use castor_util::clock;
 
-/// The time limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionTimeouts {
     pub(super) idle: Duration,
@@ -42,7 +41,7 @@ impl ConnectionState {
         BusyGuard(self.clone())
     }
 
-    /// The limit that was exceeded, if any.
+    /// Returns the limit that was exceeded, if any.
     pub(super) fn timed_out(&self) -> Option<&'static str> {
         self.0.timed_out.get().copied()
     }
@@ -124,7 +123,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
         let this = &mut *self;
         this.update_phase();
         let polled = Pin::new(&mut this.inner).poll_read(cx, buf);
-        // Most heads arrive in one piece, and need no reading of the clock.
+        // Most heads arrive in one piece, so the clock is read only if one does not.
         if polled.is_pending() && this.phase == ReadPhase::Head && !this.read_deadline.is_set() {
             this.read_deadline.set(this.timeouts.head);
         }
@@ -156,8 +155,9 @@ impl<S: AsyncWrite + Unpin> TimeoutStream<S> {
     ) -> Poll<io::Result<T>> {
         self.update_phase();
         if self.phase == ReadPhase::Idle {
-            // hyper does not read again after an answer, because its waker is still registered with the socket. So the
-            // timer has to start here. When it fires, hyper reads and gets the error.
+            // hyper does not read again after a response, because its waker is still registered
+            // with the socket. The timer therefore has to start here. When it fires, hyper reads
+            // and gets the error.
             self.read_deadline.poll_expired(cx);
         }
         match write(Pin::new(&mut self.inner), cx) {
@@ -229,7 +229,7 @@ impl LazyDeadline {
         self.deadline.is_some()
     }
 
-    /// Whether the deadline has passed; if not, the task is woken when it does.
+    /// Returns whether the deadline has passed. If not, the task is woken when it does.
     fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(deadline) = self.deadline else {
             return false;

@@ -18,10 +18,10 @@ use tokio_rustls::server::TlsStream;
 /// Why a certificate and key cannot be used, in one line with the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The certificate file.
+    /// An error in the certificate file.
     #[error("http.tls.certificate: {0}")]
     Certificate(String),
-    /// The key file.
+    /// An error in the key file.
     #[error("http.tls.key: {0}")]
     Key(String),
 }
@@ -41,12 +41,12 @@ impl std::fmt::Debug for TlsIdentity {
     }
 }
 
-/// Reads and checks a certificate and key at `now`, in milliseconds since the Unix epoch.
+/// Reads a certificate and key, and validates them at the Unix time `now_ms`.
 ///
 /// # Errors
 ///
-/// A file cannot be read or contains nothing usable, the key does not belong to the certificate, or the certificate has
-/// expired or is not valid yet.
+/// A file cannot be read or contains nothing usable, the key does not belong to the certificate, or
+/// the certificate has expired or is not valid yet.
 pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<TlsIdentity, TlsError> {
     let path = certificate.display();
     let bad_certificate = |message: String| TlsError::Certificate(format!("{path}: {message}"));
@@ -80,7 +80,8 @@ pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<TlsIdentity, 
     })
 }
 
-/// Whether a certificate and key that [`load`] refuses are good at another time, so that the clock may be wrong.
+/// Returns whether [`load`] would accept the certificate and key at another time, in which case the
+/// clock may be wrong.
 pub fn is_valid_ignoring_time(certificate: &Path, key: &Path) -> bool {
     let chain = pem::read_certificates(certificate).unwrap_or_default();
     let expires = chain.first().and_then(|leaf| {
@@ -90,7 +91,7 @@ pub fn is_valid_ignoring_time(certificate: &Path, key: &Path) -> bool {
     expires.is_some_and(|expires| load(certificate, key, expires.saturating_mul(1000)).is_ok())
 }
 
-/// When the certificate expires, in seconds since the Unix epoch.
+/// Checks the validity period, and returns its end in seconds since the Unix epoch.
 fn check_validity(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(leaf)
         .map_err(|error| format!("the certificate cannot be read: {error}"))?;

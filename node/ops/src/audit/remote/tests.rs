@@ -1,4 +1,4 @@
-//! Tests of the way to a collector: nothing is lost while it, or the node, restarts.
+//! Tests that no event is lost while the collector or the node restarts.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -47,7 +47,7 @@ fn record_logins(audit: &Audit, numbers: std::ops::Range<usize>) {
     }
 }
 
-/// The next message, and the person in it.
+/// Returns the next message and its user.
 fn read_message(stream: &mut BufReader<TcpStream>) -> (String, String) {
     let mut length = Vec::new();
     stream.read_until(b' ', &mut length).unwrap();
@@ -62,7 +62,7 @@ fn read_message(stream: &mut BufReader<TcpStream>) -> (String, String) {
     (message, user)
 }
 
-/// An address at which no collector listens yet, and that nobody else can take meanwhile.
+/// Binds an address without listening on it, so that no other process can take it.
 fn reserve_address() -> (Socket, SocketAddr) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -78,7 +78,7 @@ fn accept(collector: &TcpListener) -> BufReader<TcpStream> {
     BufReader::new(stream)
 }
 
-/// The people of this many messages, in order.
+/// Reads `count` messages and returns their users.
 fn read_users(stream: &mut BufReader<TcpStream>, count: usize) -> Vec<String> {
     (0..count).map(|_| read_message(stream).1).collect()
 }
@@ -106,7 +106,7 @@ fn no_event_is_lost_while_collector_restarts() {
     audit.flush(Duration::from_secs(10));
     let collector = TcpListener::bind(address).unwrap();
     let mut stream = accept(&collector);
-    // Nobody knows whether the collector had stored the first three.
+    // The first three are sent again, because the collector may not have stored them.
     let (resent, user) = read_message(&mut stream);
     assert!(resent.contains("sequenceId=\"1\"") && user == "user0");
     assert_eq!(read_users(&mut stream, 5), user_names(1..6));
