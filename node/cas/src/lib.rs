@@ -47,7 +47,7 @@ pub fn register(sso: Sso) -> Sso {
     sso.with_protocol(login::CasProtocol)
 }
 
-/// The endpoints, below the prefix.
+/// Returns the routes of the CAS endpoints.
 pub fn router(sso: &Arc<Sso>) -> Router {
     let table: [(&str, MethodRouter<Arc<Sso>>); 11] = [
         (LOGOUT, get(logout::logout).post(logout::logout)),
@@ -77,7 +77,7 @@ pub fn router(sso: &Arc<Sso>) -> Router {
     router.with_state(Arc::clone(sso))
 }
 
-/// HEAD would consume or issue a ticket, and discard the answer.
+/// A HEAD request would consume or issue a ticket and discard the response.
 fn refuse_head(endpoint: MethodRouter<Arc<Sso>>) -> MethodRouter<Arc<Sso>> {
     endpoint.head(|| async { StatusCode::METHOD_NOT_ALLOWED })
 }

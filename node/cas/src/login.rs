@@ -1,4 +1,5 @@
-//! How CAS services use the login page: they name themselves as `service` or `TARGET`, and get a ticket.
+//! Connects CAS services to the login page. They identify themselves with `service` or `TARGET`,
+//! and receive a ticket.
 
 use std::sync::Arc;
 
@@ -105,7 +106,7 @@ impl ServiceResponder for TicketDelivery {
 }
 
 impl TicketDelivery {
-    /// Parameters with the ticket; those of SAML 1.1 if the request named the service as `TARGET`.
+    /// Returns the parameters that carry the ticket.
     fn parameters<'a>(&'a self, ticket: &'a str) -> Vec<(&'a str, &'a str)> {
         if self.is_saml1 {
             vec![("SAMLart", ticket), ("TARGET", self.url.as_str())]

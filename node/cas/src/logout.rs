@@ -18,7 +18,7 @@ use castor_web::origin::FormOrigin;
 use castor_web::pages::ErrorPageKind;
 use castor_web::prefetch;
 
-/// Answers `/logout`.
+/// Handles `/logout`.
 pub(crate) async fn logout(request: HttpRequest) -> Response {
     let context = request.context();
     if !context.sso.is_serving() {
@@ -40,8 +40,8 @@ pub(crate) async fn logout(request: HttpRequest) -> Response {
     context.log_out(requester, destination).await
 }
 
-/// Whether to ask before logout: if configured, if there is a session, and unless Castor's own form has
-/// confirmed it.
+/// Returns whether confirmation is configured, there is a session, and the user has not yet
+/// confirmed on Castor's own form.
 fn must_confirm(
     context: &RequestContext<'_>,
     method: &Method,
@@ -54,8 +54,9 @@ fn must_confirm(
     context.sso.config.load().logout.confirm && cookie.id_for_logout().is_some() && !is_confirmed
 }
 
-/// Answers a request that the browser made by itself. A user who sees the page can log out from it. After a
-/// prefetch, the status 403 makes the browser ask again when the user really opens the page.
+/// Responds to a request that the user did not initiate. If the page is displayed, the user can log
+/// out from it. Status 403 makes the browser discard a prefetched response and repeat the request
+/// when the user opens the page.
 fn respond_to_prefetch(
     context: &RequestContext<'_>,
     method: &Method,
@@ -68,7 +69,7 @@ fn respond_to_prefetch(
     response
 }
 
-/// Where the browser goes after logout. A malformed query does not prevent logout.
+/// Returns where the browser goes after the logout. A malformed query does not prevent the logout.
 fn find_return_url(context: &RequestContext<'_>, query: Option<&str>) -> Option<ServiceUrl> {
     let config = context.sso.config.load();
     let default = || ServiceUrl::parse(config.logout.redirect_url.as_deref()?).ok();

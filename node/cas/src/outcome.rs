@@ -23,7 +23,7 @@ pub enum CasErrorCode {
 }
 
 impl CasErrorCode {
-    /// The code as sent.
+    /// Returns the code as it appears in responses.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::InvalidRequest => "INVALID_REQUEST",
@@ -37,16 +37,16 @@ impl CasErrorCode {
     }
 }
 
-/// What services learn about the authentication in addition to its time.
+/// The details of an authentication that are released in addition to its time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuthenticationFacts {
-    /// Whether the session is a remembered one.
+    /// Whether this is a remember-me session.
     pub long_term: bool,
-    /// Whether the user presented credentials for this very ticket.
+    /// Whether the user presented credentials for this ticket.
     pub new_login: bool,
 }
 
-/// The content of a successful answer.
+/// The content of a successful response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidationSuccess {
     /// The user name.
@@ -55,7 +55,8 @@ pub struct ValidationSuccess {
     pub attributes: Vec<(String, Vec<String>)>,
     /// Facts about the authentication, if the definition releases them.
     pub facts: Option<AuthenticationFacts>,
-    /// When the credentials were accepted, in UTC as ISO 8601 with milliseconds. SAML answers always have it.
+    /// When the credentials were accepted, in UTC as ISO 8601 with milliseconds. SAML responses
+    /// always include it.
     pub authenticated_at: String,
     /// The identifier under which a proxy-granting ticket was delivered.
     pub pgt_iou: Option<String>,
@@ -63,16 +64,17 @@ pub struct ValidationSuccess {
     pub proxies: Vec<String>,
 }
 
-/// A refusal. The text is never blank, because some clients decide by it.
+/// A failure response. The text is never blank, because some clients use it to detect a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CasFailure {
     /// The error code.
     pub code: CasErrorCode,
     /// The text for users.
     pub text: String,
-    /// A more detailed reason, for the audit record only, because clients must not learn which things exist.
+    /// A more specific cause. It goes only to the audit log, so that clients cannot probe for
+    /// tickets or services.
     pub detail: Option<String>,
-    /// The reason for the support desk.
+    /// The reason that the help desk sees.
     pub reason: RefusalReason,
 }
 
@@ -84,7 +86,7 @@ impl CasFailure {
         }
     }
 
-    /// The reason for the audit record.
+    /// Returns the text for the audit log.
     pub fn audit_text(&self) -> &str {
         self.detail.as_deref().unwrap_or(&self.text)
     }
@@ -109,7 +111,7 @@ impl ValidationOutcome {
         })
     }
 
-    /// Adds a reason for the audit record.
+    /// Adds a detail for the audit log.
     #[must_use]
     pub fn with_detail(self, detail: impl Into<String>) -> Self {
         match self {
@@ -148,7 +150,7 @@ impl ValidationOutcome {
         )
     }
 
-    /// The ticket is not valid. The text repeats the beginning of what was sent, so that administrators can find it in
+    /// The ticket is invalid. The text quotes its beginning, so that administrators can find it in
     /// logs.
     pub fn not_recognized(ticket: &str) -> Self {
         let excerpt: String = ticket.chars().take(64).collect();
@@ -161,7 +163,7 @@ impl ValidationOutcome {
         .with_detail("invalid ticket format")
     }
 
-    /// Why the ticket is refused, in the terms of the protocol.
+    /// Converts a refusal by the ticket registry.
     pub fn refused(ticket: &str, refusal: TicketRejection) -> Self {
         let reason = match refusal {
             TicketRejection::Unknown => RefusalReason::UnknownTicket,
@@ -263,7 +265,7 @@ impl ProxyOutcome {
         })
     }
 
-    /// Adds a reason for the audit record.
+    /// Adds a detail for the audit log.
     #[must_use]
     pub fn with_detail(self, detail: impl Into<String>) -> Self {
         match self {

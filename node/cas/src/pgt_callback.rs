@@ -21,15 +21,13 @@ use castor_sso::sign_in::request::RequestContext;
 use castor_url::Url;
 use castor_web::form;
 
-/// Longest callback URL, as received.
 const MAX_CALLBACK_URL_BYTES: usize = 2048;
 
-/// Most proxies in one chain.
 pub(crate) const MAX_PROXY_CHAIN: usize = 8;
 
-/// Longest time from the request of a validation to the end of its callback, even if `outbound.timeout` is longer. The
-/// proxy in front waits three seconds for a validation. After that it would ask another node, for which the ticket is
-/// used up.
+/// The time from the start of a validation to the end of its callback, even if `outbound.timeout`
+/// is longer. The reverse proxy waits three seconds and then tries another node, which would find
+/// the ticket consumed.
 const CALLBACK_TIME: Duration = Duration::from_millis(2_500);
 
 /// Statuses by which a service accepts the ticket. A redirect is not one of them, because it may lead to another
@@ -79,7 +77,8 @@ pub(crate) async fn deliver_pgt(
             "no proxy-granting ticket: {refusal}"
         );
         return match refusal {
-            // The validation succeeds without the ticket, so only this event tells of it.
+            // The validation succeeds without the ticket, so this event is the only trace of the
+            // refusal.
             CallbackRefusal::Policy => {
                 let cause =
                     RefusalDetails::new(RefusalReason::CallbackRefused, Some(&redact_url(url)));
@@ -170,7 +169,7 @@ enum CallbackRefusal {
     Malformed(ServiceUrlError),
 }
 
-/// Whether a URL may get a proxy-granting ticket for a service.
+/// Checks whether a URL may receive a proxy-granting ticket for a service.
 fn check_policy(
     service: &RegisteredService,
     proxies: &[String],
@@ -194,7 +193,7 @@ fn check_policy(
     }
 }
 
-/// The URL with the ticket and its PGTIOU, without a fragment.
+/// Adds the ticket and its PGTIOU to the URL, and drops any fragment.
 fn append_ticket_parameters(url: &str, iou: &str, id: &str) -> String {
     let bare = url.split('#').next().unwrap_or(url);
     let separator = if bare.contains('?') { '&' } else { '?' };
@@ -202,7 +201,8 @@ fn append_ticket_parameters(url: &str, iou: &str, id: &str) -> String {
     format!("{bare}{separator}pgtIou={iou}&pgtId={id}")
 }
 
-/// The part of a callback URL that may appear in logs: no user name, password, path or query.
+/// Returns the part of a callback URL that may be logged, without user name, password, path or
+/// query.
 fn redact_url(url: &str) -> String {
     let printable = url.split(char::is_control).next().unwrap_or_default();
     if let Some(url) = Url::parse(printable) {

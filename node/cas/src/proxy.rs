@@ -15,7 +15,7 @@ use castor_sso::gate::{self, Denial, HookStop, ProxyGrant, TicketDestination};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::form::Form;
 
-/// Answers `GET /proxy`.
+/// Handles `GET /proxy`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
     let context = request.context();
     let query = request.query();

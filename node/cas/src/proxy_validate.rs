@@ -7,12 +7,12 @@ use crate::validation::TicketKinds;
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::{P3_PROXY_VALIDATE, PROXY_VALIDATE};
 
-/// Answers `GET /proxyValidate`.
+/// Handles `GET /proxyValidate`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
     handle_validation(PROXY_VALIDATE, TicketKinds::ServiceOrProxy, request).await
 }
 
-/// Answers `GET /p3/proxyValidate`.
+/// Handles `GET /p3/proxyValidate`.
 pub(crate) async fn get_p3(request: HttpRequest) -> Response {
     handle_validation(P3_PROXY_VALIDATE, TicketKinds::ServiceOrProxy, request).await
 }

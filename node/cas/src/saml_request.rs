@@ -8,11 +8,9 @@ use quick_xml::events::{BytesRef, BytesStart, Event};
 use quick_xml::name::ResolveResult;
 use quick_xml::reader::NsReader;
 
-/// Largest request, in bytes; clients send about 600.
+/// Clients send about 600 bytes.
 pub const MAX_REQUEST_BYTES: usize = 16 * 1024;
-/// Greatest depth of an element.
 const MAX_DEPTH: usize = 16;
-/// Longest `RequestID`.
 const MAX_REQUEST_ID_BYTES: usize = 256;
 
 const PROTOCOL: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
@@ -82,7 +80,6 @@ pub fn parse(body: &[u8]) -> Result<SamlRequest, SamlRequestError> {
     }
 }
 
-/// The state of the parser.
 #[derive(Default)]
 struct ParserState {
     depth: usize,

@@ -1,7 +1,8 @@
-//! `/samlValidate`: validates a service ticket once, with a request and an answer in SAML 1.1.
+//! `/samlValidate`: validates a service ticket once, with a request and a response in SAML 1.1.
 //!
-//! `TARGET` is the service, and the SOAP body has the ticket. Proxy tickets are refused, because SAML 1.1 does not know
-//! them. The answer has no signature: clients of this protocol do not check one and rely on TLS.
+//! `TARGET` is the service, and the SOAP body has the ticket. Proxy tickets are refused, because
+//! SAML 1.1 has no such concept. The response is unsigned: clients of this protocol do not check
+//! signatures and rely on TLS.
 
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
@@ -21,7 +22,7 @@ use castor_web::paths::SAML_VALIDATE;
 /// themselves tolerate only one second.
 const VALIDITY_MARGIN_MS: u64 = 30_000;
 
-/// Answers `POST /samlValidate`.
+/// Handles `POST /samlValidate`.
 pub(crate) async fn post(mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
@@ -49,7 +50,7 @@ pub(crate) async fn post(mut request: HttpRequest) -> Response {
     write_response(&context, &outcome, target, parsed.as_ref().ok())
 }
 
-/// `TARGET` and `renew`; some clients send the service as `service`.
+/// Returns `TARGET` and `renew`. Some clients send `service` instead of `TARGET`.
 fn parameters(query: &Result<Form, FormError>) -> Result<(&str, bool), ValidationOutcome> {
     let form = query.as_ref().map_err(ValidationOutcome::bad_request)?;
     let parameter = |name| form.single(name).map_err(ValidationOutcome::bad_request);

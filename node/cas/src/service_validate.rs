@@ -1,6 +1,6 @@
 //! `/serviceValidate` (CAS 2) and `/p3/serviceValidate` (CAS 3): validate a service ticket once.
 //!
-//! Both answer with attributes, as other CAS servers do.
+//! Both release attributes, as other CAS servers do.
 
 use axum::response::Response;
 
@@ -11,17 +11,17 @@ use crate::validation::{TicketKinds, ValidationRequest};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::{P3_SERVICE_VALIDATE, SERVICE_VALIDATE};
 
-/// Answers `GET /serviceValidate`.
+/// Handles `GET /serviceValidate`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
     handle_validation(SERVICE_VALIDATE, TicketKinds::Service, request).await
 }
 
-/// Answers `GET /p3/serviceValidate`.
+/// Handles `GET /p3/serviceValidate`.
 pub(crate) async fn get_p3(request: HttpRequest) -> Response {
     handle_validation(P3_SERVICE_VALIDATE, TicketKinds::Service, request).await
 }
 
-/// A validation of CAS 2 or 3.
+/// Handles a CAS 2 or CAS 3 validation.
 pub(crate) async fn handle_validation(
     endpoint: &'static str,
     accepts: TicketKinds,

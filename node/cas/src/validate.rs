@@ -1,4 +1,4 @@
-//! `/validate` (CAS 1): validates a service ticket, and answers with two lines of text.
+//! `/validate` (CAS 1): validates a service ticket, and responds with two lines of text.
 
 use axum::response::Response;
 
@@ -8,7 +8,7 @@ use crate::validation::{TicketKinds, ValidationRequest};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::paths::VALIDATE;
 
-/// Answers `GET /validate`.
+/// Handles `GET /validate`.
 pub(crate) async fn get(request: HttpRequest) -> Response {
     let context = request.context();
     let query = request.query();

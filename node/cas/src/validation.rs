@@ -1,9 +1,10 @@
-//! Validates a ticket, for every endpoint and format. The ticket is consumed first and checked afterwards (rule 11). So
-//! it is used up even if the service is wrong, `renew` is not met, the user has no permission, or a callback fails.
+//! Validates a ticket, for every endpoint and format. The ticket is consumed before it is checked
+//! (rule 11), so it is spent even if the service is wrong, `renew` is not met, the user is denied,
+//! or a callback fails.
 //!
-//! | endpoint | tickets | answer |
+//! | endpoint | tickets | response |
 //! |---|---|---|
-//! | `/validate` | service tickets | the name |
+//! | `/validate` | service tickets | name |
 //! | `/serviceValidate`, `/p3/serviceValidate` | service tickets | name, attributes |
 //! | `/proxyValidate`, `/p3/proxyValidate` | service and proxy tickets | name, attributes, proxies |
 //! | `/samlValidate` | service tickets | name, attributes |
@@ -24,15 +25,12 @@ use castor_sso::sign_in::request::{RequestContext, log_ticket};
 use castor_util::clock;
 use castor_web::form::{Form, FormError};
 
-/// Most characters of a URL in the audit event of a refusal.
 const MAX_AUDIT_URL_CHARS: usize = 900;
 
 /// Which tickets an endpoint accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TicketKinds {
-    /// Service tickets.
     Service,
-    /// Service and proxy tickets.
     ServiceOrProxy,
 }
 
@@ -56,7 +54,7 @@ pub(crate) struct ValidationRequest<'a> {
 }
 
 impl<'a> ValidationRequest<'a> {
-    /// Parses the query of a validation; an error result if it is malformed.
+    /// Parses the query of a validation, or returns the failure to send.
     pub(crate) fn parse(
         endpoint: &'static str,
         accepts: TicketKinds,
@@ -80,7 +78,8 @@ impl<'a> ValidationRequest<'a> {
         })
     }
 
-    /// The claim of this request. It contains every parameter that can change the answer (rule 4).
+    /// Builds the claim for this request. It includes every parameter that can affect the response
+    /// (rule 4).
     fn claim<'b>(&'b self, request_id: &'b str, ticket: &'b TicketId) -> ClaimRequest<'b> {
         ClaimRequest {
             request_id,
@@ -94,7 +93,6 @@ impl<'a> ValidationRequest<'a> {
     }
 }
 
-/// The content of the ticket.
 struct TicketContent<'a> {
     service: &'a str,
     from_new_login: bool,
@@ -119,8 +117,8 @@ impl<'a> TicketContent<'a> {
     }
 }
 
-/// Validates the ticket if the request could be parsed. A node that is not ready says so for every request, so that
-/// the proxy asks another node.
+/// Validates the ticket if the request could be parsed. A node that is not ready reports every
+/// request as undecided, so that the proxy tries another node.
 pub(crate) async fn validate(
     context: &RequestContext<'_>,
     parsed: Result<ValidationRequest<'_>, ValidationOutcome>,
@@ -131,7 +129,7 @@ pub(crate) async fn validate(
     match parsed {
         Ok(validation) => validate_and_record(context, &validation).await,
         Err(outcome) => {
-            // The log does not get the value, because it can be anything.
+            // The value is untrusted, so it is not logged.
             if let ValidationOutcome::Failure(failure) = &outcome {
                 let message = format!("{}: {}", failure.code.as_str(), failure.text);
                 let details = RefusalDetails::new(failure.reason, None);
@@ -270,8 +268,8 @@ async fn check_ticket(
     }))
 }
 
-/// The definition of the service, and the URL that definitions match. The ticket and the validation may have
-/// different spellings of the URL; then the same definition must match both.
+/// Returns the service definition and the normalized URL. If the ticket and the validation spell
+/// the URL differently, both spellings must match the same definition.
 fn find_service(
     context: &RequestContext<'_>,
     content: &TicketContent<'_>,
@@ -286,13 +284,13 @@ fn find_service(
     Some((service, url.matchable().into_owned()))
 }
 
-/// Cuts a URL so that two of them fit into one audit event.
+/// Truncates a URL so that two of them fit into one audit event.
 pub(crate) fn truncate_url(url: &str) -> &str {
     let end = url.char_indices().nth(MAX_AUDIT_URL_CHARS);
     end.map_or(url, |(end, _)| url.get(..end).unwrap_or_default())
 }
 
-/// A time as clients expect it: UTC, with milliseconds and `Z`.
+/// Formats a time as clients expect it: UTC, with milliseconds and `Z`.
 pub(crate) fn iso_8601(wall_ms: u64) -> String {
     format!("{:.3}", clock::timestamp(wall_ms))
 }

@@ -16,7 +16,7 @@ pub enum SingleValueStyle {
 }
 
 impl SingleValueStyle {
-    /// Follows the key `validation.json_lists`.
+    /// Converts the setting `validation.json_lists`.
     pub fn from_setting(lists: bool) -> Self {
         if lists { Self::List } else { Self::Scalar }
     }
@@ -29,7 +29,7 @@ impl SingleValueStyle {
     }
 }
 
-/// The document for the result of a validation.
+/// Serializes the result of a validation.
 pub fn write(outcome: &ValidationOutcome, style: SingleValueStyle) -> String {
     let member = match outcome {
         ValidationOutcome::Success(success) => {
@@ -40,8 +40,8 @@ pub fn write(outcome: &ValidationOutcome, style: SingleValueStyle) -> String {
     json!({ "serviceResponse": member }).to_string()
 }
 
-/// The document for the result of a request for a proxy ticket. A refusal is an `authenticationFailure`, as in the
-/// specification.
+/// Serializes the result of a request for a proxy ticket. A failure is an `authenticationFailure`,
+/// as in the specification.
 pub fn write_proxy(outcome: &ProxyOutcome) -> String {
     let member = match outcome {
         ProxyOutcome::Success(ticket) => json!({ "proxySuccess": { "proxyTicket": ticket } }),

@@ -1,7 +1,7 @@
-//! The formats of the results: XML and JSON (CAS 2 and 3), plain text (CAS 1) and SOAP (SAML 1.1).
+//! The response formats: XML and JSON (CAS 2 and 3), plain text (CAS 1) and SOAP (SAML 1.1).
 //!
-//! Refusals also have status 200, because clients treat any other status as a broken server. Only "cannot decide now"
-//! is 503, so that a load balancer asks another node.
+//! Failures also have status 200, because clients treat any other status as a broken server. Only
+//! an undecided result has status 503, so that a load balancer tries another node.
 
 pub mod json;
 pub mod plain;
@@ -19,7 +19,7 @@ use castor_sso::sign_in::request::HttpRequest;
 use castor_web::form::{self, Form, FormError};
 use castor_web::headers;
 
-/// A format of the answer.
+/// The format of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResponseFormat {
     /// CAS 2 and 3, the default.
@@ -31,7 +31,7 @@ pub enum ResponseFormat {
 }
 
 impl ResponseFormat {
-    /// Follows the parameter `format`; every value except JSON means XML.
+    /// Interprets the parameter `format`. Any value other than JSON selects XML.
     pub fn from_parameter(value: Option<&str>, style: SingleValueStyle) -> Self {
         match value {
             Some(value) if value.eq_ignore_ascii_case("json") => Self::Json(style),
@@ -48,7 +48,7 @@ impl ResponseFormat {
     }
 }
 
-/// The HTTP answer with the result of a validation.
+/// Builds the HTTP response to a validation.
 pub fn respond(outcome: &ValidationOutcome, format: ResponseFormat, https: bool) -> Response {
     let body = match format {
         ResponseFormat::Xml => xml::write(outcome),
@@ -62,7 +62,7 @@ pub fn respond(outcome: &ValidationOutcome, format: ResponseFormat, https: bool)
     build_response(body, failure, format, https)
 }
 
-/// The HTTP answer with the result of a request for a proxy ticket, as XML or JSON.
+/// Builds the HTTP response to a request for a proxy ticket, as XML or JSON.
 pub fn respond_proxy(outcome: &ProxyOutcome, format: ResponseFormat, https: bool) -> Response {
     let body = match format {
         ResponseFormat::Xml | ResponseFormat::Plain => xml::write_proxy(outcome),
@@ -91,7 +91,7 @@ fn build_response(
     response
 }
 
-/// The format that the query asks for, even if the rest of the query is malformed.
+/// Returns the requested format, even if the rest of the query is malformed.
 pub(crate) fn select_format(
     request: &HttpRequest,
     query: &Result<Form, FormError>,

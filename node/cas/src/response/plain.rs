@@ -2,7 +2,7 @@
 
 use crate::outcome::ValidationOutcome;
 
-/// The text for the result of a validation.
+/// Serializes the result of a validation.
 pub fn write(outcome: &ValidationOutcome) -> String {
     match outcome {
         ValidationOutcome::Success(success) => {

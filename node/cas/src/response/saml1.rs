@@ -1,8 +1,8 @@
-//! The SOAP answer of `/samlValidate` (SAML 1.1).
+//! The SOAP response of `/samlValidate` (SAML 1.1).
 //!
-//! Written by hand for the same reason as the XML of CAS 2 and 3: clients depend on more than the schema. The prefixes
-//! are those that clients expect, and there is no white space around values. Without attributes there is no
-//! `AttributeStatement`.
+//! Like the XML of CAS 2 and 3, it is written by hand, because clients depend on more than the
+//! schema. The prefixes are those that clients expect, and there is no white space around values.
+//! Without attributes there is no `AttributeStatement`.
 
 use std::fmt::Write as _;
 
@@ -13,12 +13,12 @@ const ENVELOPE: &str = "http://schemas.xmlsoap.org/soap/envelope/";
 const PROTOCOL: &str = "urn:oasis:names:tc:SAML:1.0:protocol";
 const ASSERTION: &str = "urn:oasis:names:tc:SAML:1.0:assertion";
 
-/// The parts of an answer that do not depend on the result.
+/// The parts of a response that do not depend on the result.
 #[derive(Debug, Clone)]
 pub struct Saml1ResponseParams<'a> {
     /// Id of the request, if it has one.
     pub in_response_to: Option<&'a str>,
-    /// Id of the answer, an XML name.
+    /// Id of the response, an XML name.
     pub response_id: &'a str,
     /// Id of the assertion, an XML name.
     pub assertion_id: &'a str,
@@ -28,7 +28,7 @@ pub struct Saml1ResponseParams<'a> {
     pub audience: &'a str,
     /// Namespace of the attribute names.
     pub attribute_namespace: &'a str,
-    /// The present time, in UTC as ISO 8601.
+    /// The current time, in UTC as ISO 8601.
     pub issue_instant: &'a str,
     /// Start of the validity of the assertion.
     pub not_before: &'a str,
@@ -36,7 +36,7 @@ pub struct Saml1ResponseParams<'a> {
     pub not_after: &'a str,
 }
 
-/// The document for the result of a validation.
+/// Serializes the result of a validation.
 pub fn write(outcome: &ValidationOutcome, params: &Saml1ResponseParams<'_>) -> String {
     let mut out = String::with_capacity(2048);
     let _ = write!(
@@ -143,7 +143,8 @@ fn write_saml_attribute(
     out.push_str("</saml1:Attribute>");
 }
 
-/// Writes an attribute of an element. Line ends and tabs are escaped, because XML parsers read them as blanks.
+/// Replaces control characters with spaces, as XML parsers do with line breaks and tabs in
+/// attributes.
 fn write_xml_attribute(out: &mut String, name: &str, value: &str) {
     let _ = write!(out, " {name}=\"");
     let sanitized: String = value

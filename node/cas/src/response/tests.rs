@@ -1,4 +1,4 @@
-//! Compares answers byte for byte, and reads them with an XML parser.
+//! Compares responses byte for byte, and reads them with an XML parser.
 
 use super::*;
 use crate::outcome::{AuthenticationFacts, ValidationSuccess};
@@ -201,7 +201,7 @@ fn only_undecided_has_status_503() {
     assert_eq!(parse("yaml"), ResponseFormat::Xml);
 }
 
-/// The texts of all elements of a document by local name, read with an XML parser.
+/// Parses a document and returns the local name and text of each element.
 fn element_texts(document: &str) -> Vec<(String, String)> {
     use quick_xml::events::Event;
     let mut reader = quick_xml::Reader::from_str(document);

@@ -12,14 +12,15 @@ use crate::outcome::{
 };
 use castor_proto::text::all_bytes;
 
-/// Names of the facts about the authentication; attributes of the user with these names do not replace them.
+/// The attributes that describe the authentication. User attributes with the same names do not
+/// override them.
 pub(super) const AUTHENTICATION_ATTRIBUTES: [&str; 3] = [
     "authenticationDate",
     "longTermAuthenticationRequestTokenUsed",
     "isFromNewLogin",
 ];
 
-/// The document for the result of a validation.
+/// Serializes the result of a validation.
 pub fn write(outcome: &ValidationOutcome) -> String {
     document(|out| match outcome {
         ValidationOutcome::Success(success) => write_success(out, success),
@@ -27,7 +28,7 @@ pub fn write(outcome: &ValidationOutcome) -> String {
     })
 }
 
-/// The document for the result of a request for a proxy ticket.
+/// Serializes the result of a request for a proxy ticket.
 pub fn write_proxy(outcome: &ProxyOutcome) -> String {
     document(|out| match outcome {
         ProxyOutcome::Success(ticket) => {
@@ -123,13 +124,13 @@ pub(super) fn escape(out: &mut String, text: &str) {
     }
 }
 
-/// Whether XML 1.0 allows a character.
+/// Returns whether XML 1.0 allows a character.
 fn is_xml_char(c: char) -> bool {
     matches!(c, '\t' | '\n' | '\r' | ' '..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
 }
 
-/// An attribute name as the name of an element. A name that XML does not allow becomes `_` and the hexadecimal digits
-/// of its bytes, as Apereo CAS does for names with `:` or `@`.
+/// Converts an attribute name to an element name. An invalid name becomes `_` followed by its bytes
+/// in hexadecimal, as Apereo CAS does for names with `:` or `@`.
 fn element_name(name: &str) -> Cow<'_, str> {
     let mut chars = name.chars();
     let has_valid_start = chars.next().is_some_and(|c| c.is_alphabetic() || c == '_');

@@ -1,4 +1,4 @@
-//! Why a REST request is refused, and the response that says so.
+//! The errors of the REST protocol and their responses.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -13,7 +13,7 @@ use castor_sso::sign_in::request::{RequestContext, set_retry_after};
 use castor_web::form::FormError;
 use castor_web::pages::ErrorPageKind;
 
-/// After how many seconds a client may repeat a request that this node could not serve.
+/// How soon a client may repeat a request that this node could not serve.
 const RETRY_AFTER_SECS: u64 = 2;
 const NEEDS_PASSWORD: &str = "this ticket needs 'username' and 'password'";
 const NOT_AUTHORIZED: &str = "the service is not authorized to use CAS";

@@ -1,17 +1,18 @@
-//! The REST protocol below `/v1`, for programs that log in without a browser.
+//! The REST protocol below `/v1`, for API clients that log in without a browser.
 //!
-//! | call | file |
+//! | request | module |
 //! |---|---|
-//! | `POST /v1/tickets` | [`tickets`]: starts a session |
-//! | `POST /v1/tickets/{id}` | [`ticket`]: grants a service ticket within it |
-//! | `GET /v1/tickets/{id}` | [`ticket`]: tells whether it is alive |
-//! | `DELETE /v1/tickets/{id}` | [`ticket`]: ends it |
+//! | `POST /v1/tickets` | [`tickets`]: creates a session |
+//! | `POST /v1/tickets/{id}` | [`ticket`]: issues a service ticket |
+//! | `GET /v1/tickets/{id}` | [`ticket`]: checks that the session is valid |
+//! | `DELETE /v1/tickets/{id}` | [`ticket`]: ends the session |
 //! | `POST /v1/users` | [`users`]: checks credentials without a session |
 //!
-//! A TOTP code can go with every password, in the field `gauthotp`.
+//! Any request with a password can include a TOTP code in the field `gauthotp`.
 //!
-//! It is off unless `http.rest` is set, as in Apereo CAS, because every client that reaches it can try passwords. Its
-//! URLs contain the id of the session, which proxies write to their logs.
+//! As in Apereo CAS, the protocol is disabled unless `http.rest` is set, because every client that
+//! reaches it can try passwords. Its URLs also contain the session id, which proxies write to their
+//! logs.
 
 mod error;
 pub(crate) mod ticket;
@@ -32,7 +33,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 const TEXT: &str = "text/plain;charset=UTF-8";
 const JSON: &str = "application/json";
 
-/// The form of a request, if REST is on.
+/// Checks that the REST protocol is enabled, and parses the form.
 async fn read_form(context: &RequestContext<'_>, body: Body) -> Result<Form, RestError> {
     let config = context.sso.config.load();
     if !config.http.rest {
@@ -83,7 +84,6 @@ fn respond(
     response
 }
 
-/// Whether a client prefers HTML to plain text.
 fn accepts_html(headers: &HeaderMap) -> bool {
     let Some(accept) = headers.get(header::ACCEPT) else {
         return true;

@@ -1,4 +1,4 @@
-//! `/v1/tickets/{id}`: grants a service ticket within a session, tells whether the session is alive, and ends it.
+//! `/v1/tickets/{id}`: issues service tickets from a session, checks the session, and ends it.
 
 use axum::body::Body;
 use axum::extract::Path;
@@ -16,15 +16,15 @@ use castor_sso::sign_in::logout::LogoutInitiator;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::cookies::SessionCookie;
 
-/// Answers `POST /v1/tickets/{id}`.
+/// Handles `POST /v1/tickets/{id}`.
 pub(crate) async fn post(Path(id): Path<String>, mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
     respond_with_id(&context, issue_service_ticket(&context, &id, body).await)
 }
 
-/// Answers `GET /v1/tickets/{id}`. Works only for sessions, because the id of a service ticket does not entitle a
-/// service to look at it.
+/// Handles `GET /v1/tickets/{id}`. Only sessions can be queried, because holding a service ticket
+/// does not entitle a service to inspect it.
 pub(crate) async fn get(Path(id): Path<String>, request: HttpRequest) -> Response {
     let context = request.context();
     let found = async {
@@ -34,8 +34,8 @@ pub(crate) async fn get(Path(id): Path<String>, request: HttpRequest) -> Respons
     respond_with_id(&context, found.await)
 }
 
-/// Answers `DELETE /v1/tickets/{id}` and ends the session like logout. Services that only a browser can tell
-/// get no logout request. The answer is the same if the session has already ended.
+/// Handles `DELETE /v1/tickets/{id}` like a logout, except that front-channel services are not
+/// notified. The response is the same if the session has already ended.
 pub(crate) async fn delete(Path(id): Path<String>, request: HttpRequest) -> Response {
     let context = request.context();
     respond_with_id(&context, end_session(&context, &id).await)

@@ -9,7 +9,7 @@ use super::{RestError, TEXT, accepts_html, log_in, read_form, respond};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::paths::REST_TICKETS;
 
-/// Answers `POST /v1/tickets`.
+/// Handles `POST /v1/tickets`.
 pub(crate) async fn post(mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
@@ -65,7 +65,7 @@ fn respond_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
     response
 }
 
-/// The URL at which the client reaches one of Castor's paths.
+/// Returns the URL at which the client reaches one of Castor's paths.
 fn absolute_url(context: &RequestContext<'_>, path: &str) -> String {
     let config = context.sso.config.load();
     if let Some(url) = config.http.public_url.as_ref().and_then(|url| url.url()) {

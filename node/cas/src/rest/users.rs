@@ -10,7 +10,7 @@ use crate::validation::iso_8601;
 use castor_sso::gate::ApiLoginError;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 
-/// Answers `POST /v1/users`.
+/// Handles `POST /v1/users`.
 pub(crate) async fn post(mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
@@ -21,7 +21,7 @@ pub(crate) async fn post(mut request: HttpRequest) -> Response {
 
 async fn describe_user(context: &RequestContext<'_>, body: Body) -> Result<Response, RestError> {
     let login = log_in(context, &read_form(context, body).await?).await?;
-    // The response must not show that the password was right.
+    // The response must not reveal that the password was correct.
     let user = login
         .into_profile(context)
         .map_err(|_| RestError::Login(ApiLoginError::Rejected))?;
