@@ -1,4 +1,4 @@
-//! Who can sign in.
+//! Account lookups.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,6 +6,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UnknownAccounts {
-    /// The names that no source of accounts has; `None` if that cannot be told.
+    /// The names that exist in no account source, or `None` if that cannot be determined.
     pub unknown: Option<Vec<String>>,
 }

@@ -1,13 +1,14 @@
-//! Backups of what the cluster keeps itself.
+//! Backups of the documents and the key ring.
 
 use serde::{Deserialize, Serialize};
 
-/// `GET /admin/v1/backup`. No member has a default: an empty backup must not look like a good one.
+/// `GET /admin/v1/backup`. No field has a default, so that an empty backup is not mistaken for a
+/// valid one.
 #[derive(Serialize, Deserialize)]
 pub struct Backup {
     /// The name of the cluster.
     pub cluster: String,
-    /// When it was made, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch.
     #[serde(rename = "when")]
     pub created_at_ms: u64,
     /// All versions of all documents.
@@ -22,23 +23,25 @@ pub struct Backup {
 pub struct RestorePreview {
     /// The documents that would change.
     pub changes: Vec<PlannedChange>,
-    /// Those that would not come along, because the backup is of another cluster. A node of an earlier release brings
-    /// everything, and does not name any.
+    /// Documents that would be skipped because the backup is from another cluster. Older releases
+    /// restore everything and omit this field.
     pub left_out: Option<Vec<PlannedChange>>,
-    /// Second factors that would stay, because they were set up, changed or removed here.
+    /// MFA records that would be kept because they were created, changed or removed in this
+    /// cluster.
     pub kept: Vec<PlannedChange>,
-    /// What the author should know.
+    /// Notes for the operator.
     pub notes: Vec<String>,
 }
 
-/// What a restore would do to a document, in words where its content is for programs or secret.
+/// The effect of a restore on one document. Secret or machine-readable content is replaced by a
+/// description.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlannedChange {
     pub kind: String,
     pub key: String,
-    /// What it says now.
+    /// The current content.
     pub before: Option<String>,
-    /// What it would say.
+    /// The content after the restore.
     pub after: Option<String>,
 }

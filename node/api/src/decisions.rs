@@ -1,30 +1,32 @@
-//! Why a SAML application got an attribute, or did not. A decision never has a value of the person in it.
+//! Explains why an attribute was released to a SAML SP or withheld. A decision never contains a
+//! user's attribute values.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What was decided about one attribute.
+/// The decision on one attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseDecision {
-    /// Its name; `*` for all that the metadata would decide about.
+    /// The attribute name, or `*` for all attributes that depend on the metadata.
     pub attribute: String,
-    /// Whether the application gets it.
+    /// Whether the SP receives the attribute.
     pub released: bool,
     pub rule: ReleaseRule,
-    /// What the rule is about, such as the category.
+    /// The parameter of the rule, such as the category.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }
 
-/// Declares the rules, each with its word for scripts and its text, in which `{detail}` stands for [`ReleaseDecision::detail`].
+/// Declares the rules, each with a machine-readable name and a message, in which `{detail}` stands
+/// for [`ReleaseDecision::detail`].
 macro_rules! rules {
     ($($Rule:ident = $name:literal: $says:literal,)+) => {
         /// The reason for a decision.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum ReleaseRule {
             $(#[doc = $says] #[serde(rename = $name)] $Rule,)+
-            /// One of a later release.
+            /// A rule of a later release.
             #[serde(other, rename = "other")]
             Other,
         }
@@ -33,7 +35,7 @@ macro_rules! rules {
             /// Every rule of this release.
             pub const ALL: &'static [Self] = &[$(Self::$Rule,)+];
 
-            /// The word for scripts.
+            /// Returns the machine-readable name.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$Rule => $name,)+ Self::Other => "other" }
             }
@@ -75,7 +77,7 @@ rules! {
 }
 
 impl ReleaseDecision {
-    /// An attribute that the application gets.
+    /// Records that an attribute is released.
     pub fn released(attribute: &str, rule: ReleaseRule, detail: &str) -> Self {
         Self {
             attribute: attribute.to_owned(),
@@ -85,7 +87,7 @@ impl ReleaseDecision {
         }
     }
 
-    /// An attribute that it does not get.
+    /// Records that an attribute is withheld.
     pub fn withheld(attribute: &str, rule: ReleaseRule, detail: &str) -> Self {
         Self {
             released: false,
@@ -93,7 +95,7 @@ impl ReleaseDecision {
         }
     }
 
-    /// Whether the application may miss something because of it.
+    /// Returns whether the SP may lack a value that it needs because of this decision.
     pub fn may_affect_service(&self) -> bool {
         match self.rule {
             ReleaseRule::ForeignScope => true,

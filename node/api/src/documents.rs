@@ -1,54 +1,51 @@
-//! Service definitions and settings that the cluster keeps itself.
+//! Service definitions and settings that are stored in the cluster.
 
 use serde::{Deserialize, Serialize};
 
-/// `GET /admin/v1/documents/{kind}`: all that are not deleted.
+/// `GET /admin/v1/documents/{kind}`: all documents that are not deleted.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DocumentList<D = DocumentVersionInfo> {
     pub documents: Vec<D>,
-    /// The nodes that have others at the moment.
+    /// The nodes whose documents currently differ.
     pub differing_nodes: Vec<String>,
 }
 
-/// `GET /admin/v1/documents/{kind}/{key}`: the versions of one, the latest first.
+/// `GET /admin/v1/documents/{kind}/{key}`: the versions of a document, latest first.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DocumentHistory<D = DocumentVersionInfo> {
     pub versions: Vec<D>,
 }
 
-/// A version.
+/// One version of a document.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DocumentVersionInfo {
-    /// Its number.
     pub version: String,
-    /// When it was made.
     #[serde(rename = "when")]
     pub created_at: String,
-    /// Who made it.
     #[serde(rename = "by")]
     pub author: String,
-    /// What it says; absent if it deletes the document. Of a secret only that there is one.
+    /// Absent if this version deletes the document. Secrets are masked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
-    /// The document.
+    /// The key of the document.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// A change at the same time, which is not in force.
+    /// A concurrent change that lost to this version.
     #[serde(rename = "overtook", skip_serializing_if = "Option::is_none")]
     pub superseded: Option<Box<Self>>,
 }
 
-/// A wanted change of a document whose kind is known.
+/// A requested change to a document. The kind is given by the route.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DocumentChangeRequest {
     pub key: String,
-    /// `None` deletes it.
+    /// `None` deletes the document.
     pub content: Option<String>,
-    /// The number of the version that the author has seen, or `none`.
+    /// The version on which the change is based, or `none`.
     #[serde(rename = "seen", skip_serializing_if = "Option::is_none")]
     pub expected_version: Option<String>,
 }
@@ -57,16 +54,16 @@ pub struct DocumentChangeRequest {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DocumentsChanged {
-    /// How many were named.
+    /// The number of documents in the request.
     #[serde(rename = "asked")]
     pub requested: usize,
-    /// The new versions; none for what said the same before.
+    /// The new versions. Unchanged documents get none.
     pub changed: Vec<DocumentVersionInfo>,
-    /// The other nodes that have them on their disks.
+    /// The peers that have persisted the changes.
     pub nodes: Vec<String>,
-    /// The other nodes that get them as soon as they can be reached.
+    /// The peers that will receive the changes when they are reachable.
     pub missing: Vec<String>,
-    /// What the author should know.
+    /// Notes for the author.
     pub notes: Vec<String>,
 }
 

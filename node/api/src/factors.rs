@@ -1,45 +1,46 @@
-//! Second factors, as operators see them.
+//! Administration of second factors.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// `GET /admin/v1/factors`: who has which second factor.
+/// `GET /admin/v1/factors`: users and their second factors.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MfaUserList<P = MfaUser> {
     #[serde(rename = "people")]
     pub users: Vec<P>,
-    /// How many there are in all.
+    /// The total number of users.
     pub total: usize,
-    /// How many records the node cannot open.
+    /// The number of records that the node cannot decrypt.
     pub unreadable: usize,
 }
 
-/// Somebody with a second factor, or without.
+/// The MFA state of one user.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MfaUser {
     pub user: String,
-    /// How many are left.
+    /// The number of unused recovery codes.
     pub recovery_codes: usize,
     pub remembered_browsers: usize,
     /// Whether codes are refused after too many wrong ones.
     #[serde(rename = "codes_off")]
     pub codes_locked: bool,
-    /// The end of the pass for the next factor.
+    /// When the bypass code for enrollment expires.
     #[serde(rename = "pass_until")]
     pub bypass_until: Option<String>,
-    /// Whether nothing but a pass lets the person set up the next factor.
+    /// Whether the user needs a bypass code to enroll the next factor.
     #[serde(rename = "needs_pass")]
     pub needs_bypass_code: bool,
     #[serde(rename = "day_pass")]
     pub day_bypass: Option<DayBypassInfo>,
-    /// Who has asked for a reset that a second operator must confirm.
+    /// The operator who requested a reset that still needs a second operator's approval.
     pub reset_wanted_by: Option<String>,
     pub keys: Vec<AuthenticatorSummary>,
     pub apps: Vec<AuthenticatorSummary>,
-    /// Whether somebody has this name; `null` if Castor cannot tell. Only of a single person.
+    /// Whether the account exists, or `null` if that is unknown. Present only in queries for a
+    /// single user.
     #[serde(
         deserialize_with = "crate::deserialize_some",
         skip_serializing_if = "Option::is_none"
@@ -47,18 +48,18 @@ pub struct MfaUser {
     pub known: Option<Option<bool>>,
 }
 
-/// An app or a security key.
+/// A TOTP authenticator or a security key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthenticatorSummary {
     pub name: String,
     pub since: String,
-    /// Whether it signs in without a password.
+    /// Whether it allows login without a password.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub passkey: bool,
 }
 
-/// A pass that works in place of a second factor for some hours.
+/// A bypass code that replaces the second factor for some hours.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DayBypassInfo {
@@ -78,34 +79,33 @@ pub struct MfaResetResponse {
     pub completed: Option<CompletedMfaReset>,
 }
 
-/// Nothing has happened: a second operator has to ask for the same.
+/// The action takes effect only when a second operator requests it too.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ApprovalRequired {
-    /// Who has asked first.
+    /// The operator who made the first request.
     #[serde(rename = "wanted_by")]
     pub requested_by: String,
-    /// Who has asked now.
     #[serde(rename = "you")]
     pub current_operator: String,
 }
 
-/// The second factors of a person are gone.
+/// The result of removing a user's second factors.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CompletedMfaReset {
     #[serde(flatten)]
     pub bypass: BypassCodeInfo,
-    /// Where the person sets up the next factor.
+    /// The URL at which the user enrolls the next factor.
     #[serde(default)]
     pub account: Option<String>,
-    /// How many sessions have ended.
+    /// The number of ended sessions.
     #[serde(default)]
     pub ended: usize,
-    /// Whether some could not be ended.
+    /// Whether some sessions could not be ended.
     #[serde(default)]
     pub sessions_left: bool,
 }
 
-/// What a person types in place of a code.
+/// A bypass code, which the user enters instead of a one-time code.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BypassCodeInfo {
     pub user: String,
@@ -118,7 +118,7 @@ pub struct BypassCodeInfo {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BypassCodeResponse {
-    /// Absent if somebody wanted to end a pass.
+    /// Absent if the request was a revocation.
     #[serde(rename = "given", skip_serializing_if = "Option::is_none")]
     pub issued: Option<bool>,
     #[serde(flatten)]
@@ -129,33 +129,33 @@ pub struct BypassCodeResponse {
     pub revocation: Option<BypassRevocation>,
 }
 
-/// What became of the wish to end a pass for a day.
+/// The result of revoking a day bypass code.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BypassRevocation {
-    /// Whether there was one.
+    /// Whether the user had a code.
     pub ended: bool,
-    /// How many sessions have ended with it. A node of the previous release does not say it.
+    /// The number of sessions ended by the revocation. Older releases omit it.
     #[serde(default)]
     pub sessions_ended: Option<usize>,
-    /// Whether some could not be ended.
+    /// Whether some sessions could not be ended.
     #[serde(default)]
     pub sessions_left: bool,
 }
 
-/// What was taken from another server, or from the file of a maker.
+/// The result of an import from another server or from a token vendor's file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FactorImportResult {
     #[serde(rename = "taken")]
     pub imported: usize,
-    /// People or tokens that are here already.
+    /// Users or tokens that already exist.
     #[serde(rename = "known")]
     pub existing: Vec<String>,
-    /// What cannot be taken, and why.
+    /// The rejected entries, with reasons.
     pub refused: Vec<String>,
 }
 
-/// `GET /admin/v1/factors/owners`: whose factors are under a name that is not theirs.
+/// `GET /admin/v1/factors/owners`: MFA records whose user name no longer belongs to their owner.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnershipReport {
@@ -163,50 +163,52 @@ pub struct OwnershipReport {
     pub users: Vec<OwnershipEntry>,
     #[serde(rename = "looked_at")]
     pub checked: usize,
-    /// How many of those people each source has. People of whom that is not known have an empty one.
+    /// The number of checked users in each account source. The empty key stands for an unknown
+    /// source.
     pub sources: BTreeMap<String, usize>,
-    /// Where the next part begins; `None` after the last one.
+    /// The cursor of the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
-/// Factors under a name.
+/// The ownership of one MFA record.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OwnershipEntry {
     pub user: String,
     pub owner: OwnerStatus,
-    /// The source that knew the person.
+    /// The account source of the user who enrolled the factors.
     pub source: String,
 }
 
-/// Who has the name under which factors are.
+/// Whether the user name of an MFA record still belongs to its owner, the user who enrolled the
+/// factors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OwnerStatus {
-    /// The person who registered them, as far as anybody can tell.
+    /// The name belongs to the owner, as far as can be determined.
     #[default]
     Same,
-    /// Somebody with another id. The one who registered them is nowhere.
+    /// The name belongs to an account with another id, and the owner was not found.
     Other,
-    /// The person who registered them has another name.
+    /// The owner now has this other name.
     Renamed(String),
-    /// Nobody, and the person who registered them is nowhere.
+    /// Neither the name nor the owner exists.
     Gone,
-    /// Nobody. The one who registered them may have another name, because no id is known.
+    /// The name does not exist. No account id is recorded, so the owner may have been renamed.
     GoneWithoutId,
-    /// Nobody, but this node does not ask the source that knew the person.
+    /// The name was not found, but this node does not use the owner's account source.
     #[serde(rename = "unasked")]
     SourceNotConfigured(String),
 }
 
-/// `POST /admin/v1/factors/clean`: the people whose factors are gone.
+/// `POST /admin/v1/factors/clean`: the users whose factors were removed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FactorsCleaned {
     pub removed: Vec<String>,
 }
 
-/// `POST /admin/v1/factors/rebind`: the people whose factors have another id now.
+/// `POST /admin/v1/factors/rebind`: the users whose factors were bound to a new account id.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FactorsRebound {
@@ -221,19 +223,19 @@ pub struct FactorsMoved {
     pub to: String,
 }
 
-/// Why a name may be mistyped: nobody with this name has a second factor.
+/// No user with the given name has a second factor, so the name may be mistyped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MfaUserError {
-    /// It is in no source of accounts.
+    /// The name exists in no account source.
     #[error("no such user")]
     NoSuchUser,
-    /// Not every source of accounts can be asked for it.
+    /// Some account sources cannot be searched.
     #[error(
         "no user with this name has a second factor or a session, and not every directory can be \
          searched"
     )]
     Unverifiable,
-    /// Somebody else may be meant.
+    /// The user exists, but the operator may have meant another one.
     #[error("has no second factor to remove")]
     NoFactor,
 }

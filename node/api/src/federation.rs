@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IdpMetadataResponse {
-    /// The document, as `/idp/metadata` has it.
+    /// The document as served at `/idp/metadata`.
     pub text: String,
     /// The entity categories to which a definition releases attributes.
     pub released: Vec<String>,
@@ -16,24 +16,25 @@ pub struct IdpMetadataResponse {
     pub ca_file: Option<PathBuf>,
 }
 
-/// `POST /admin/v1/saml/metadata/copies`. Without `url`, the node asks the MDQ servers of its definitions.
+/// `POST /admin/v1/saml/metadata/copies`. Without `url`, the node queries the MDQ servers of its
+/// service definitions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FederationCopyQuery {
-    /// The file of a federation, or its MDQ server with `{0}` for the entity id.
+    /// The URL of a federation's aggregate, or of its MDQ server with `{0}` for the entity id.
     pub url: Option<String>,
-    /// The certificates, as PEM, of which one must have signed what `url` has.
+    /// PEM certificates. The metadata at `url` must be signed with one of them.
     pub certificates: Option<String>,
 }
 
-/// The answer to a [`FederationCopyQuery`].
+/// The response to a [`FederationCopyQuery`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FederationCopies {
     pub copies: Vec<FederationCopy>,
 }
 
-/// What a federation says about the identity provider.
+/// A federation's copy of the IdP metadata.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FederationCopy {
@@ -43,8 +44,8 @@ pub struct FederationCopy {
     pub is_verified: bool,
     /// The `EntityDescriptor`; `None` if the federation does not have it, or if there is a problem.
     pub text: Option<String>,
-    /// Why nothing is known.
+    /// Why the copy is unavailable.
     pub problem: Option<String>,
-    /// Whether the problem is with a text that has come, such as its signature.
+    /// Whether the metadata was fetched but rejected, for example because of its signature.
     pub is_refused: bool,
 }

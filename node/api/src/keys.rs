@@ -1,4 +1,4 @@
-//! The keys of the cluster.
+//! The key ring of the cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,18 @@ pub struct ClusterKeyList {
     pub keys: Vec<ClusterKeyInfo>,
 }
 
-/// A key by its public id.
+/// The public details of a key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterKeyInfo {
     pub id: String,
     pub role: String,
     pub created: String,
-    /// Since when nodes seal with it.
+    /// When nodes began to seal with this key.
     pub used: Option<String>,
 }
 
-/// `GET /admin/v1/keys/export`: the keys themselves.
+/// `GET /admin/v1/keys/export`: the secret key material.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeyRingExport {
@@ -35,7 +35,7 @@ pub struct KeyRingChanged {
     /// Old keys that a rotation has removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<Vec<String>>,
-    /// How many sessions have ended with a removed key.
+    /// The number of sessions that the removal of a key ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<usize>,
 }

@@ -1,7 +1,8 @@
-//! What a node and the commands say to each other over the administration socket: a file for each field of work.
+//! Request and response types of the admin API, which the commands call over the administration
+//! socket.
 //!
-//! A command may talk to a node of another release: members that it does not know are ignored, and missing ones have a
-//! default. An `Option<Option<_>>` tells a missing member from one that is `null`.
+//! A command may talk to a node of another release, so unknown fields are ignored and missing
+//! fields have a default. An `Option<Option<_>>` distinguishes a missing field from `null`.
 
 pub mod accounts;
 pub mod backup;
@@ -28,14 +29,14 @@ pub mod upstream;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Why a node does not do what it was asked for.
+/// The response body of a failed request.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ErrorResponse {
     pub error: Option<String>,
 }
 
-/// Reads `null` as `Some(None)`.
+/// Deserializes `null` as `Some(None)`.
 fn deserialize_some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

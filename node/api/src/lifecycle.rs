@@ -1,4 +1,4 @@
-//! Takes nodes out of service and into it again, ends an upgrade, and stops all nodes.
+//! Draining and resuming nodes, finishing an upgrade, and shutting down the cluster.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct QuorumOverrideStatus {
     pub node: String,
     /// `factors.accept_without_quorum`.
     pub setting: bool,
-    /// How long an operator's permission still lasts.
+    /// The remaining time of an operator's override.
     pub seconds_left: u64,
 }
 
@@ -22,7 +22,7 @@ pub struct QuorumOverrideStatus {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStateResponse {
-    /// The present one.
+    /// The node's current state.
     pub state: String,
 }
 
@@ -38,6 +38,6 @@ pub struct ShutdownResponse {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpgradeResponse {
-    /// How far it has come.
+    /// The state of the upgrade.
     pub upgrade: String,
 }

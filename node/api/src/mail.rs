@@ -1,4 +1,4 @@
-//! Mail that tells people what happens to their second factors.
+//! Mail that notifies users of changes to their second factors.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,6 @@ use serde::{Deserialize, Serialize};
 pub struct TestMailResponse {
     pub sent: bool,
     pub address: String,
-    /// The mail server that has taken it.
+    /// The mail server that accepted the message.
     pub server: Option<String>,
 }

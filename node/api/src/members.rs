@@ -1,4 +1,4 @@
-//! The members of the cluster, and those that must not come back.
+//! Cluster membership and bans.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +27,7 @@ pub struct BanResponse {
     pub node: String,
     pub banned: bool,
     pub was_member: bool,
-    /// The key that the others have now and the node has not. `None` if a node of the older release still lets it in.
+    /// The new cluster key, which the banned node does not have. `None` if a node of an older
+    /// release still admits it.
     pub key: Option<String>,
 }

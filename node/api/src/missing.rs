@@ -1,4 +1,5 @@
-//! What is missing from users files and folders of definitions, where many entries went at once.
+//! Reports of many entries disappearing at once from a users file or a folder of service
+//! definitions.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,37 +8,36 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct ClusterMissingEntries {
     pub nodes: Vec<NodeMissingEntries>,
-    /// The nodes that do not answer.
+    /// The nodes that did not respond.
     pub silent_nodes: Vec<String>,
 }
 
-/// What one node misses.
+/// The entries that are missing on one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeMissingEntries {
     pub node: String,
-    /// Whether something has just been confirmed there.
+    /// Whether this request confirmed a removal on the node.
     pub confirmed: bool,
     pub missing: Vec<MissingEntries>,
 }
 
-/// Entries that are missing from a list.
+/// The entries that are missing from one file or folder.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissingEntries {
-    /// [`USERS`] or [`DEFINITIONS`]
+    /// [`USERS`] or [`DEFINITIONS`].
     #[serde(rename = "what")]
     pub kind: String,
-    /// The file or folder.
     #[serde(rename = "place")]
     pub path: String,
     pub missing: usize,
-    /// How many there were.
+    /// The previous number of entries.
     #[serde(rename = "of")]
     pub total: usize,
-    /// The first names.
+    /// The names of the first few missing entries.
     pub names: Vec<String>,
-    /// Tells whether the same is missing on other nodes.
+    /// Equal on nodes where the same entries are missing.
     #[serde(rename = "mark")]
     pub fingerprint: String,
 }

@@ -1,22 +1,22 @@
-//! The OpenID Connect provider: its addresses, its keys, and what applications need to know.
+//! The endpoints, keys and clients of the OpenID Connect provider.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The answer of `GET /admin/v1/oidc`.
+/// The response of `GET /admin/v1/oidc`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcKeys {
-    /// All keys that applications can learn.
+    /// All published keys.
     pub keys: Vec<OidcKey>,
 }
 
-/// One of them.
+/// A published signing key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcKey {
-    /// Its name in tokens.
+    /// The key id in token headers.
     pub kid: String,
     /// `active` if it signs, otherwise `published`.
     pub state: String,
@@ -28,7 +28,7 @@ pub struct OidcKey {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NewOidcKey {
-    /// Its name; by default a digest of the key.
+    /// The key id. Defaults to a digest of the key.
     pub kid: Option<String>,
     /// PEM text.
     pub private_key: String,
@@ -38,68 +38,61 @@ pub struct NewOidcKey {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcKeyRequest {
-    /// Its name.
     pub kid: String,
 }
 
-/// The answer of `GET /admin/v1/oidc/provider`.
+/// The response of `GET /admin/v1/oidc/provider`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcProvider {
     /// Absent until `http.public_url` or `oidc.issuer` is set.
     pub addresses: Option<OidcEndpoints>,
-    /// Whether a key signs.
+    /// Whether there is an active signing key.
     pub signs: bool,
 }
 
-/// What the provider calls itself, and its addresses, under the names that the discovery document has.
+/// The issuer and endpoints of the provider, named as in the discovery document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcEndpoints {
-    /// Applications compare it letter by letter.
+    /// Clients require an exact match.
     pub issuer: String,
-    /// Where browsers bring requests.
     pub authorization_endpoint: String,
-    /// Where codes become tokens.
     pub token_endpoint: String,
-    /// Where applications learn about a person.
     pub userinfo_endpoint: String,
-    /// Where the public keys are.
     pub jwks_uri: String,
-    /// Where browsers sign out.
     pub end_session_endpoint: String,
 }
 
-/// An application that speaks OpenID Connect, and the answer of `GET /admin/v1/oidc/client`.
+/// The response of `GET /admin/v1/oidc/client`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OidcClient {
-    /// What people read on the sign-in page.
+    /// The name shown on the login page.
     pub name: String,
     /// The id of its definition.
     pub definition: i64,
-    /// The file that has the definition; absent if the cluster keeps it.
+    /// The file that contains the definition. Absent if it is stored in the cluster.
     pub file: Option<PathBuf>,
-    /// By which name it introduces itself.
     pub client_id: String,
-    /// Absent if it has none, or if only a file has it.
+    /// Absent if the client has no secret, or if it is stored only in a file.
     pub client_secret: Option<String>,
-    /// How it proves who it is: `client_secret_basic`, `private_key_jwt` or `none`.
+    /// `client_secret_basic`, `private_key_jwt` or `none`.
     pub token_endpoint_auth_method: String,
-    /// Where people may go back to; empty if the definition has a pattern for more than one address.
+    /// Empty if the definition has a pattern that matches several URIs.
     pub redirect_uris: Vec<String>,
-    /// What it may ask for; empty for everything.
+    /// The scopes that the client may request. Empty allows all.
     pub scopes: Vec<String>,
 }
 
-/// The answer of `GET /admin/v1/oidc/claims`.
+/// The response of `GET /admin/v1/oidc/claims`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MissingClaims {
-    /// The claims for which no known attribute stands.
+    /// The claims that map to no known attribute.
     pub missing: Vec<String>,
-    /// The attributes that the users file has, and that the configuration takes from other sources.
+    /// The attributes in the users file, and those configured for other sources.
     pub attributes: Vec<String>,
-    /// Sources of which the configuration takes whatever they have.
+    /// The sources that have no attribute list, so all their attributes are read.
     pub unlisted: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Why requests of users and applications were refused, as `castor audit why` and the console show it.
+//! Refused requests and their reasons, as shown by `castor audit why` and the console.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::decisions::ReleaseDecision;
 pub struct RefusalQuery {
     /// Name of the user, in any spelling.
     pub user: Option<String>,
-    /// Part of the URL of the application, as asked or as the ticket was issued.
+    /// A substring of the service URL, either the requested one or that of the ticket.
     pub application: Option<String>,
     /// The reference from an error page, or the whole request id.
     pub reference: Option<String>,
@@ -18,10 +18,10 @@ pub struct RefusalQuery {
     pub since: Option<u64>,
     /// Refused at least this many seconds ago.
     pub until: Option<u64>,
-    /// Most refusals in the answer.
+    /// The maximum number of results.
     pub limit: Option<usize>,
-    /// In place of refusals, the responses to SAML applications that have reasons for their attributes. A node of an earlier
-    /// release does not answer such a query.
+    /// Selects SAML responses with attribute release decisions instead of refusals. Older releases
+    /// do not support this query.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
 }
@@ -37,16 +37,16 @@ pub struct RefusalRecord {
     /// The user, if known.
     #[serde(rename = "person")]
     pub user: Option<String>,
-    /// URL of the application, as asked.
+    /// The requested service URL.
     pub application: Option<String>,
-    /// The URL for which the ticket was issued, if it is another one.
+    /// The URL for which the ticket was issued, if it differs.
     pub issued_for: Option<String>,
-    /// Where the application may send people, if it wanted to send them somewhere else.
+    /// The registered redirect URLs, if the service requested another one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub registered: Vec<String>,
     /// The action in the audit record.
     pub action: String,
-    /// The reason, one word for scripts.
+    /// A machine-readable reason code.
     pub reason: String,
     /// What happened and what to do, in plain English.
     #[serde(rename = "says")]
@@ -64,22 +64,22 @@ pub struct RefusalRecord {
     pub age_ms: Option<u64>,
     /// Address of the client.
     pub address: Option<String>,
-    /// What stands for the person in the record, if no source knows the name.
+    /// The mask that replaces the user name in the record if no account source knows the name.
     pub mask: Option<String>,
-    /// Why a SAML application got each attribute, or did not.
+    /// Why each attribute was released to a SAML SP or withheld.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<ReleaseDecision>,
 }
 
-/// What a search has found.
+/// The result of a search for refusals.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RefusalList {
     /// The newest first.
     pub refusals: Vec<RefusalRecord>,
-    /// Whether there are more.
+    /// Whether the list is truncated.
     pub more: bool,
-    /// The nodes that did not answer; their refusals are missing.
+    /// The nodes that did not respond. Their refusals are missing.
     pub silent_nodes: Vec<String>,
     /// Whether refusals are withheld from the help desk because the role of their user is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -1,4 +1,4 @@
-//! The SAML identity provider: its keys, and the applications that a node knows.
+//! The keys of the SAML identity provider, and the SPs that a node knows.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,20 +8,20 @@ use crate::decisions::ReleaseDecision;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SamlReport {
-    /// `None` while nobody can sign in.
+    /// `None` until the IdP can serve logins.
     pub entity_id: Option<String>,
     pub applications: Vec<ServiceProviderInfo>,
     pub keys: Vec<SamlKeyInfo>,
 }
 
-/// An application, or metadata that nobody can read.
+/// An SP, or a metadata source that cannot be read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceProviderInfo {
     pub entity_id: Option<String>,
     /// Where its metadata is from.
     pub source: Option<String>,
-    /// When it was read.
+    /// When the metadata was loaded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Option<String>>,
     /// The ids of its definitions.
@@ -29,7 +29,7 @@ pub struct ServiceProviderInfo {
     pub definitions: Option<Vec<i64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<Option<String>>,
-    /// Why nobody can sign in there.
+    /// Why logins to this SP fail.
     pub problem: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<Option<String>>,
@@ -49,13 +49,13 @@ pub struct SamlKeyInfo {
     pub fingerprint: String,
 }
 
-/// What a key is used for at the moment.
+/// The current use of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SamlKeyState {
-    /// It signs.
+    /// The key is used for signing.
     Active,
-    /// Applications can learn it.
+    /// The key is only listed in the metadata.
     #[default]
     Published,
 }
@@ -67,15 +67,15 @@ pub struct SamlKeysChanged {
     pub keys: Vec<String>,
 }
 
-/// `POST /admin/v1/saml/trial`: what an application would be told of a person.
+/// `POST /admin/v1/saml/trial`: what an SP would receive about a user.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SamlPreview {
-    /// `None` if the application is not set up.
+    /// `None` if the SP is not registered.
     pub name_id: Option<NameIdPreview>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attributes: Option<Vec<(String, Vec<String>)>>,
-    /// Why each attribute is there or is not.
+    /// Why each attribute is released or withheld.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<ReleaseDecision>,
     /// The ids of the definitions that cover the entity id, but whose metadata does not have it.
@@ -86,20 +86,20 @@ pub struct SamlPreview {
     pub warning: Option<String>,
 }
 
-/// The name of a person in a SAML response, if the request wants no special one.
+/// The `NameID` that a user gets if the request specifies no format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameIdPreview {
     /// Its format, a URN.
     pub format: String,
-    /// The name; `None` if each session has another one.
+    /// `None` if the value differs for each session.
     pub value: Option<String>,
-    /// A stored persistent name, which only requests for a persistent one get.
+    /// A stored persistent id, which is used only if the request specifies the persistent format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<String>,
 }
 
 impl NameIdPreview {
-    /// The last part of the format, such as `persistent`.
+    /// Returns the last part of the format, such as `persistent`.
     pub fn short_format(&self) -> &str {
         self.format.rsplit(':').next().unwrap_or_default()
     }
@@ -109,6 +109,6 @@ impl NameIdPreview {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NameIdsImported {
-    /// How many names.
+    /// The number of changed ids.
     pub changed: usize,
 }

@@ -1,4 +1,4 @@
-//! Sessions, by their handles. No ticket id is shown.
+//! SSO sessions. They are identified by handles, and ticket ids are never exposed.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,30 +7,32 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct SessionList {
     pub sessions: Vec<SessionInfo>,
-    /// Whether there are more.
+    /// Whether the list is truncated.
     pub more: bool,
 }
 
-/// A session: in a list with the number of visited applications, and by itself with what is known of them.
+/// An SSO session. `S` is the number of visited services in a list, and their details for a single
+/// session.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionInfo<S = usize> {
     pub handle: String,
     pub user: String,
-    /// Where the person signed in from.
+    /// The client address at login.
     pub address: String,
     pub authenticated: String,
     pub last_used: String,
     pub expires: String,
     pub remember_me: bool,
     pub services: S,
-    /// The client id of the application that keeps this session with `offline_access`; no browser has it.
+    /// The id of the client that holds this session through `offline_access`. No browser has such a
+    /// session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offline: Option<String>,
-    /// The other provider at which the person signed in.
+    /// The external IdP at which the user logged in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// What checked the password.
+    /// The authentication handler that checked the password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handler: Option<String>,
     /// Only the names, because the values are personal data.
@@ -38,7 +40,7 @@ pub struct SessionInfo<S = usize> {
     pub attributes: Option<Vec<String>>,
 }
 
-/// An application that somebody has visited.
+/// A service that was visited during a session.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct VisitedServiceInfo {
     pub url: String,
@@ -50,11 +52,11 @@ pub struct VisitedServiceInfo {
 #[serde(default)]
 pub struct SessionsEnded {
     pub ended: usize,
-    /// How many of these not every node has confirmed.
+    /// The number of ended sessions that some node has not confirmed.
     pub unconfirmed: usize,
-    /// Whether there are more.
+    /// Whether more sessions match.
     pub more: bool,
-    /// Whether somebody has the name. Only of a search by name that has found nothing.
+    /// Present only if a search by user name found no session.
     #[serde(rename = "known", skip_serializing_if = "Option::is_none")]
     pub user_exists: Option<bool>,
 }

@@ -1,4 +1,4 @@
-//! The configuration in force.
+//! The effective configuration of a node.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct RunningConfig<S> {
     pub node: String,
     pub settings: Vec<S>,
-    /// Settings of the cluster that this node cannot take, and why.
+    /// Cluster settings that this node cannot apply, with reasons.
     #[serde(rename = "left_out")]
     pub rejected: Vec<String>,
 }

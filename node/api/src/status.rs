@@ -1,11 +1,11 @@
-//! What a node says of itself and of its peers.
+//! The status of a node and its peers.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// `GET /status` and `GET /admin/v1/status`. A node that is overloaded leaves out most of it.
+/// `GET /status` and `GET /admin/v1/status`. An overloaded node omits most fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
@@ -25,7 +25,7 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<u16>,
     pub state: String,
-    /// Whether all members are ready and have the same join token, and all seeds have answered.
+    /// Whether all members are ready and have the same join token, and all seeds have responded.
     pub healthy: bool,
     /// `complete`, `majority`, `minority` or `isolated`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,10 +33,11 @@ pub struct NodeStatus {
     /// Whether the reverse proxy should prefer this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub primary: Option<bool>,
-    /// The seeds that have never answered this node, or not for a long time.
+    /// The seeds that have never responded to this node, or not for a long time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seeds: Option<Vec<UnreachableSeedInfo>>,
-    /// The nodes that each node reaches. A node that cannot be heard, not even through others, is absent.
+    /// The peers that each node reaches. A node is absent if no report from it arrives, even
+    /// indirectly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reaches: Option<BTreeMap<String, Vec<String>>>,
     /// Whether the node reaches the MFA quorum; absent without voters.
@@ -60,7 +61,7 @@ pub struct NodeStatus {
     pub clock_ok: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_offset_seconds: Option<f64>,
-    /// How many there are of each kind.
+    /// The number of tickets of each kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tickets: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,12 +73,12 @@ pub struct NodeStatus {
     pub head: Option<StreamPosition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapInfo>,
-    /// Why the node cannot say more.
+    /// Why the status is incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The other nodes.
     pub members: Vec<MemberStatus>,
-    /// What the node does without, because of a mistake in a file.
+    /// What the node has skipped because of errors in files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Vec<String>>,
     /// What differs between the nodes.
@@ -86,7 +87,7 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// [`Self::tokens`] as a sentence.
+    /// Describes [`Self::tokens`] in a sentence.
     pub fn describe_tokens(&self) -> Option<String> {
         let groups: Vec<String> = self
             .tokens
@@ -101,7 +102,7 @@ impl NodeStatus {
         })
     }
 
-    /// The asked node among the members.
+    /// Returns the member entry of the queried node.
     pub fn local_member(&self) -> MemberStatus {
         MemberStatus {
             node: self.node.clone(),
@@ -112,7 +113,8 @@ impl NodeStatus {
         }
     }
 
-    /// The members that this node does not reach. If it knows none, the seeds that have not answered.
+    /// Returns the members that this node does not reach, or else the seeds that have not
+    /// responded.
     pub fn unreachable_peers(&self) -> Vec<&str> {
         let members = self.members.iter().filter(|peer| peer.link == Some(false));
         let members: Vec<&str> = members.map(|peer| peer.node.as_str()).collect();
@@ -124,7 +126,7 @@ impl NodeStatus {
         }
     }
 
-    /// Who reaches whom: a row for each node, with a cell for each node in the same order.
+    /// Returns the connectivity matrix, with rows and columns in the same node order.
     pub fn link_matrix(&self) -> Vec<(&str, Vec<LinkStatus>)> {
         let peers = self.members.iter().map(|entry| entry.node.as_str());
         let mut nodes: Vec<&str> = peers.chain([self.node.as_str()]).collect();
@@ -145,7 +147,7 @@ impl NodeStatus {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VoterListStatus {
-    /// The list in force.
+    /// The current voters.
     pub names: Vec<String>,
     /// `null` while the node has no list.
     pub epoch: Option<u64>,
@@ -155,12 +157,12 @@ pub struct VoterListStatus {
 }
 
 impl VoterListStatus {
-    /// Whether the node has a target, and it is not the list in force.
+    /// Returns whether the node has a target that differs from the current voters.
     pub fn differs_from_target(&self) -> bool {
         !self.target.is_empty() && self.target != self.names
     }
 
-    /// Whether an operator has to wait or to act.
+    /// Returns whether a change is in progress or blocked.
     pub fn is_pending(&self) -> bool {
         self.differs_from_target() || self.blocked.is_some()
     }
@@ -183,23 +185,23 @@ pub enum LinkStatus {
     Same,
     Up,
     Down,
-    /// The node of this row cannot be heard.
+    /// There is no report from the node of this row.
     Unknown,
 }
 
-/// A seed that has not answered.
+/// A seed that has not responded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UnreachableSeedInfo {
-    /// As it is configured.
+    /// The address as configured.
     pub seed: String,
     /// `silent`, `unresolved` or `refused`.
     pub problem: String,
-    /// The same as a sentence.
+    /// A description of the problem.
     pub detail: String,
 }
 
-/// How far a node has got that fills itself from its peers.
+/// The progress of a node's initial sync from its peers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BootstrapInfo {
@@ -215,7 +217,7 @@ pub struct BootstrapInfo {
 }
 
 impl BootstrapInfo {
-    /// What ends the wait of [`Self::blocked`].
+    /// Returns advice on how to resolve [`Self::blocked`].
     pub fn remedy(&self) -> &'static str {
         match self.blocked.as_deref() {
             Some("memory") => "Raise the limit, and restart the node",
@@ -225,7 +227,7 @@ impl BootstrapInfo {
         }
     }
 
-    /// [`Self::blocked`] as a sentence.
+    /// Describes [`Self::blocked`] in a sentence.
     pub fn explain_block(&self) -> Option<&'static str> {
         Some(match self.blocked.as_deref()? {
             "refused" => "a peer has refused it, so a cluster exists already",
@@ -246,7 +248,8 @@ pub struct StreamPosition {
     pub at_ms: Option<u64>,
 }
 
-/// A node, as another one sees it. Of itself and of a banned node, a node says less.
+/// A member as the queried node sees it. Most fields are absent for that node itself and for banned
+/// nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberStatus {
@@ -256,10 +259,10 @@ pub struct MemberStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<Option<String>>,
     pub state: String,
-    /// Whether it is the asked node.
+    /// Whether this is the queried node.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub is_self: Option<bool>,
-    /// `profiled` or `plain`; absent if it has not told, as a dead node or an older release.
+    /// `profiled` or `plain`. Absent for dead nodes and older releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -284,18 +287,18 @@ pub struct MemberStatus {
     pub round_trip_seconds: Option<Option<f64>>,
 }
 
-/// Sorts names of nodes as people count: `cas2` comes before `cas10`.
+/// Returns a key that sorts node names in natural order: `cas2` comes before `cas10`.
 pub fn node_sort_key(node: &str) -> (&str, usize, &str) {
     let stem = node.trim_end_matches(|c: char| c.is_ascii_digit());
     (stem, node.len(), node)
 }
 
-/// The status at the socket of the help desk, and what every status begins with.
+/// The minimal status that every socket returns. The help desk socket returns nothing more.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BriefStatus {
     pub node: Option<String>,
-    /// What the socket serves, if it is not everything.
+    /// What the socket is restricted to, if it is restricted.
     #[serde(rename = "only", skip_serializing_if = "Option::is_none")]
     pub scope: Option<String>,
 }

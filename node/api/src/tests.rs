@@ -1,4 +1,4 @@
-//! A command may talk to a node of another release.
+//! Tests that responses from nodes of other releases can be parsed.
 
 use serde::de::DeserializeOwned;
 
@@ -10,7 +10,7 @@ fn assert_parses<T: DeserializeOwned>(text: &str) {
     }
 }
 
-/// Reads this text as every answer, and as the parts that lists have.
+/// Parses `text` as every response type and list item type.
 fn assert_all_types_parse(text: &str) {
     assert_parses::<ErrorResponse>(text);
     assert_parses::<accounts::UnknownAccounts>(text);

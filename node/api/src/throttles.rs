@@ -1,4 +1,4 @@
-//! Who has to wait after failed sign-ins.
+//! Throttling after failed logins.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,25 +6,25 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottleList {
-    /// Whether passwords count, too, and not only codes of second factors.
+    /// Whether wrong passwords are throttled, in addition to wrong MFA codes.
     pub enabled: Option<bool>,
     pub throttles: Vec<ThrottleInfo>,
-    /// Whether there are more.
+    /// Whether the list is truncated.
     pub more: bool,
 }
 
-/// The failures of a person, an address, or both.
+/// The failed attempts of a user, an address, or a combination of both.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottleInfo {
     pub handle: String,
-    /// What is counted.
+    /// What the failures are grouped by.
     pub by: String,
     pub user: Option<String>,
     pub address: String,
     pub failures: u64,
     pub last: String,
-    /// Until when sign-ins are refused.
+    /// Logins are refused until this time.
     pub until: Option<String>,
 }
 
@@ -32,6 +32,6 @@ pub struct ThrottleInfo {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ThrottlesCleared {
-    /// How many.
+    /// The number of cleared throttles.
     pub cleared: usize,
 }

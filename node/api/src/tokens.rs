@@ -1,17 +1,17 @@
-//! Hardware tokens, for people without a phone.
+//! Hardware TOTP tokens, for users without a phone.
 
 use castor_factors::token::HardwareToken;
 use serde::{Deserialize, Serialize};
 
-/// A token, as its maker describes it.
+/// A token as described in the vendor's file.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewHardwareToken {
-    /// The number on its back.
+    /// The serial number printed on the token.
     pub serial: String,
-    /// How it makes its codes.
+    /// The secret and the TOTP parameters.
     pub token: HardwareToken,
-    /// By how many steps its clock is ahead.
+    /// Positive if the token's clock is ahead.
     #[serde(rename = "ahead", default)]
     pub drift_steps: i64,
 }
@@ -23,19 +23,18 @@ pub struct HardwareTokenList<T = HardwareTokenSummary> {
     pub tokens: Vec<T>,
 }
 
-/// A token of the list, without its secret.
+/// An inventory entry, without the secret.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HardwareTokenSummary {
     pub serial: String,
-    /// Who has it.
+    /// The user to whom the token is assigned.
     pub user: Option<String>,
-    /// How long a code is.
     pub digits: u8,
-    /// How long a code is shown.
+    /// The length of a time step.
     pub seconds: u32,
     pub algorithm: String,
-    /// By how much its clock is ahead.
+    /// Positive if the token's clock is ahead.
     #[serde(rename = "ahead_seconds")]
     pub drift_seconds: i64,
     pub used: Option<String>,
@@ -46,9 +45,10 @@ pub struct HardwareTokenSummary {
 #[serde(default)]
 pub struct HardwareTokenChanged {
     pub serial: String,
-    /// Who has it, or had it.
+    /// The current or former holder.
     pub user: String,
-    /// Whether the person has no second factor now, and gets one only with a pass. Absent if nobody gave it back.
+    /// Whether the user now has no second factor, and needs a bypass code to enroll one. Absent
+    /// unless the token was unassigned.
     #[serde(rename = "needs_pass", skip_serializing_if = "Option::is_none")]
     pub needs_bypass_code: Option<bool>,
 }

@@ -1,8 +1,9 @@
-//! What a node says about the other providers at which people sign in.
+//! The state of the external IdPs, as a node reports it.
 
 use serde::{Deserialize, Serialize};
 
-/// One provider, as one node has seen it since its start. Dates are in milliseconds since 1970.
+/// The state of one external IdP on one node, since that node started. Times are in milliseconds
+/// since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamState {
@@ -10,21 +11,21 @@ pub struct UpstreamState {
     pub name: String,
     /// `oidc`, `github`, `saml`, `cas` or `header`.
     pub protocol: String,
-    /// The address to which it sends people back.
+    /// The URL to which the IdP redirects users after login.
     pub return_url: String,
     /// When its metadata, or its discovery document and keys, were fetched or read.
     pub fetched: Option<u64>,
-    /// Why they could not be fetched at the last attempt, or do not count now.
+    /// Why the last fetch failed, or why the metadata is no longer valid.
     pub problem: Option<String>,
-    /// When the last of its certificates ends.
+    /// When the last of the IdP's certificates expires.
     #[serde(rename = "certificate_ends")]
     pub certificate_expires: Option<u64>,
-    /// When the certificate of Castor's key for it ends.
+    /// When Castor's certificate for this IdP expires.
     #[serde(rename = "own_certificate_ends")]
     pub own_certificate_expires: Option<u64>,
-    /// When somebody last signed in there.
+    /// The time of the last successful login.
     pub last_success: Option<u64>,
-    /// When a sign-in last failed, and why. It names nobody.
+    /// The time and cause of the last failed login. It contains no user name.
     pub last_error: Option<(u64, String)>,
 }
 
@@ -32,11 +33,12 @@ pub struct UpstreamState {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamList {
-    /// The providers of the asked node.
+    /// The IdPs configured on the queried node.
     pub providers: Vec<UpstreamState>,
     /// `http.public_url`
     pub public_url: String,
-    /// The nodes whose release knows no providers. While there is one, no node sends anybody to a provider.
+    /// The nodes whose release does not support external IdPs. While there are any, no node
+    /// delegates a login.
     pub older_nodes: Vec<String>,
 }
 
@@ -48,22 +50,22 @@ pub struct UpstreamTrialResponse {
     pub trial: Option<UpstreamTrial>,
 }
 
-/// What a provider has sent in a trial, and what Castor would make of it.
+/// What an IdP sent in a test login, and how Castor would map it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamTrial {
-    /// The claims or attributes that came.
+    /// The claims or attributes that the IdP sent.
     pub sent: Vec<(String, Vec<String>)>,
     /// The authentication context or `acr`.
     pub context: Option<String>,
-    /// The user name; `None` if nobody would be signed in.
+    /// The user name, or `None` if the login would fail.
     pub user: Option<String>,
     /// The handler that has the account, if there is one.
     pub account: Option<String>,
     /// The attributes that the session would have.
     pub attributes: Vec<(String, Vec<String>)>,
-    /// The second factor for which the sign-in would count.
+    /// The second factor that the login would satisfy.
     pub factor: Option<String>,
-    /// Why nobody would be signed in, with the remedy.
+    /// Why the login would fail, and how to fix it.
     pub failure: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! The answer of `GET /admin/v1/capacity`. A share is a fraction of the limit: 1 means that it is reached.
+//! The response of `GET /admin/v1/capacity`. Utilization is a fraction of the limit: 1 means that
+//! the limit is reached.
 
 use castor_util::clock;
 use serde::{Deserialize, Serialize};
@@ -7,38 +8,39 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CapacityAdvice {
-    /// The number of nodes, a loss at the peak, and what runs out first.
+    /// One sentence each on the node count, the effect of a failure at peak load, and the first
+    /// resource to run out.
     pub sentences: Vec<String>,
-    /// What the advice rests on.
+    /// Describes the data behind the advice.
     pub basis: Vec<String>,
     pub verdict: SizingVerdict,
     /// Whether an operator should do something within weeks.
     pub needs_action: bool,
-    /// With `add` the zone of the new node, with `remove` the node that can go.
+    /// For `add`, the zone of the new node. For `remove`, the node to remove.
     #[serde(rename = "which")]
     pub target: Option<String>,
-    /// With `add` and `remove`: the share of the processors after the worst loss, once that is done.
+    /// For `add` and `remove`, the CPU utilization of the resized cluster after the worst failure.
     #[serde(rename = "share_afterwards")]
     pub utilization_after: Option<f64>,
-    /// The loss of the node that would be missed most; absent if there is only one.
+    /// The worst failure of a single node. Absent if there is only one node.
     pub node_loss: Option<FailureImpact>,
-    /// The same for zones, if there are several.
+    /// The worst failure of a zone, if there are several.
     pub zone_loss: Option<FailureImpact>,
-    /// The same for machines with several nodes, if there are such and others.
+    /// The worst failure of a machine that hosts several nodes, but not all.
     pub machine_loss: Option<FailureImpact>,
     /// Whether there are several nodes, and all share one machine.
     pub is_one_machine: bool,
-    /// The zone without which too few voters are left.
+    /// A zone whose failure would cost the voters their quorum.
     #[serde(rename = "zone_of_voters")]
     pub quorum_critical_zone: Option<String>,
     /// Whether there is enough history for a trend.
     pub has_trend: bool,
-    /// The figures that can run out: the first to do so, or else the nearest to its limit, comes first.
+    /// The resources that can run out, ordered by time left and then by utilization.
     pub forecasts: Vec<CapacityForecast>,
     pub peaks: Vec<MetricPeak>,
-    /// Hours of the last 90 days of which some node has peaks.
+    /// The number of hours in the last 90 days that at least one node has measured.
     pub hours: usize,
-    /// The greatest share of the processors on each day since the first, the last 24 hours last.
+    /// The peak CPU utilization of each day, oldest first.
     pub days: Vec<f64>,
     pub nodes: Vec<NodePeaks>,
 }
@@ -49,17 +51,17 @@ pub struct CapacityAdvice {
 pub enum SizingVerdict {
     /// The number is right.
     Keep,
-    /// There are fewer than three.
+    /// There are fewer than three nodes.
     TooFew,
-    /// One more is right.
+    /// Add one node.
     Add,
-    /// One less is enough.
+    /// One node can be removed.
     Remove,
-    /// The nodes have processors that their threads cannot use.
+    /// The thread settings keep the nodes from using all their CPUs.
     MoreThreads,
-    /// The processors are short, and one node more does not mend that.
+    /// There is too little CPU, even with one more node.
     MoreProcessors,
-    /// Nothing is short so far, but the history is too short to tell.
+    /// There is no shortage so far, but the history is too short for a verdict.
     TooEarly,
     /// A verdict of a later release.
     #[default]
@@ -67,29 +69,29 @@ pub enum SizingVerdict {
     Unknown,
 }
 
-/// Something that is measured.
+/// A measured quantity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CapacityMetric {
-    /// In a minute, of all nodes.
+    /// Logins per minute on all nodes.
     SignIns,
-    /// In a minute, of all nodes.
+    /// Tickets per minute on all nodes.
     Tickets,
     Sessions,
-    /// Busy processors of all nodes.
+    /// CPUs in use on all nodes.
     Processor,
-    /// MiB of one node.
+    /// The memory of one node, in MiB.
     Memory,
-    /// MiB of all tickets together.
+    /// The total size of all tickets, in MiB.
     TicketMemory,
-    /// A figure of a later release.
+    /// A metric of a later release.
     #[default]
     #[serde(other)]
     Unknown,
 }
 
 impl CapacityMetric {
-    /// Its name in JSON, in metrics and in the keys of texts.
+    /// Returns the name used in JSON, metric labels and message keys.
     pub fn name(self) -> &'static str {
         match self {
             Self::SignIns => "sign_ins",
@@ -103,82 +105,84 @@ impl CapacityMetric {
     }
 }
 
-/// What the loss of some nodes would do at the peak.
+/// The effect of a failure at peak load.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FailureImpact {
     /// The node, the zone, or the nodes of the machine.
     #[serde(rename = "of")]
     pub failure_domain: String,
-    /// The share of their processors that the other nodes would need.
+    /// The CPU utilization of the remaining nodes.
     #[serde(rename = "share")]
     pub utilization: f64,
 }
 
-/// When a figure reaches its limit.
+/// Predicts when a metric reaches its limit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CapacityForecast {
     #[serde(rename = "figure")]
     pub metric: CapacityMetric,
-    /// At the peak; for the processors, after the worst loss.
+    /// The utilization at peak load. For CPU, this assumes the worst failure.
     #[serde(rename = "share")]
     pub utilization: f64,
     /// 0 if a peak has reached 95 % of the limit. Absent if no trend leads there within a year.
     pub days_left: Option<u32>,
 }
 
-/// The greatest value of a figure.
+/// The highest value of a metric.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetricPeak {
     #[serde(rename = "figure")]
     pub metric: CapacityMetric,
     pub peak: f64,
-    /// When its hour began, in milliseconds since the Unix epoch; absent if nothing was counted.
+    /// The start of the peak hour, in milliseconds since the Unix epoch. Absent if nothing was
+    /// measured.
     pub at_ms: Option<u64>,
-    /// For sign-ins and tickets an estimate, which is absent if the load was too light for one.
+    /// For logins and tickets this is an estimate, and is absent if the load was too light to
+    /// extrapolate.
     pub limit: Option<f64>,
     #[serde(rename = "share")]
     pub utilization: Option<f64>,
 }
 
 impl MetricPeak {
-    /// When its hour began, in UTC: `2026-10-12 09:00`.
+    /// Formats the start of the peak hour in UTC: `2026-10-12 09:00`.
     pub fn format_hour(&self) -> Option<String> {
         let start = clock::timestamp(self.at_ms?);
         Some(start.strftime("%Y-%m-%d %H:%M").to_string())
     }
 }
 
-/// What one node has contributed.
+/// The peaks and limits of one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodePeaks {
     pub node: String,
     pub zone: Option<String>,
     pub source: HistoryStatus,
-    /// Hours of which it has peaks.
+    /// The number of measured hours.
     pub hours: usize,
-    /// Processors that it used at its own peak, and those that it has.
+    /// CPUs in use at the node's own peak.
     pub processor: Option<f64>,
     pub processor_limit: Option<f64>,
-    /// The same for memory, in MiB.
+    /// Peak memory in MiB.
     pub memory: Option<f64>,
     pub memory_limit: Option<f64>,
-    /// Why it cannot keep its peaks over a restart.
+    /// Why the node cannot persist its peaks.
     pub problem: Option<String>,
 }
 
-/// Where the figures of a node come from.
+/// Whether a node has reported its load history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HistoryStatus {
-    /// It has told them.
+    /// The node has reported its history.
     Measured,
-    /// It serves, but does not know the question.
+    /// The node is running, but does not support the peer query.
     OlderRelease,
-    /// It is dead, or did not answer.
+    /// The node is dead or did not respond.
     #[default]
     #[serde(other)]
     NoAnswer,

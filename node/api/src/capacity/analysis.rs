@@ -1,4 +1,4 @@
-//! Judges the size of a cluster. It reads nothing but its argument, and errs on the safe side.
+//! Evaluates the size of a cluster. The analysis is pure, and errs on the safe side.
 
 use std::collections::BTreeMap;
 
@@ -12,22 +12,23 @@ use super::{
     HourlyPeaks, MetricPeak, NodePeaks, NodeUsage, SizingVerdict, phrases,
 };
 
-/// With fewer nodes, people notice when one dies.
+/// With fewer nodes, users notice when one fails.
 const MIN_NODES: usize = 3;
 /// A zone that is cut off should survive the loss of a node.
 const MIN_NODES_PER_ZONE: usize = 2;
-/// Above this share of the processors, requests begin to wait.
+/// Above this CPU utilization, requests begin to queue.
 pub(super) const HIGH_UTILIZATION: f64 = 0.8;
-/// From this share on a limit counts as reached: the busiest day comes again.
+/// At this utilization a limit is considered reached, because the busiest day will recur.
 const FULL_UTILIZATION: f64 = 0.95;
-/// A node can go only if the others stay below this share, so that the advice does not swing back.
+/// A node is removed only if the others stay below this utilization, so that the advice does not
+/// oscillate.
 const MAX_SCALE_DOWN_UTILIZATION: f64 = 0.5;
-/// Time to get a machine. The alert `CastorCapacityRunsOut` has the same.
+/// The time needed to provision a machine. The alert `CastorCapacityRunsOut` uses the same value.
 const LEAD_TIME_DAYS: u32 = 42;
-/// Below this share most of the work is that of an idle node, and says nothing about what a request costs.
+/// Below this utilization, idle overhead dominates and hides the cost of a request.
 const MIN_EXTRAPOLATION_UTILIZATION: f64 = 0.05;
 
-/// Says whether the cluster has the right size.
+/// Evaluates whether the cluster has the right size.
 pub fn evaluate(cluster: &ClusterUsage) -> CapacityAdvice {
     let now = HourlyPeaks::hour_number(cluster.now_ms);
     let hours = load::hourly_load(&cluster.nodes, now);
@@ -82,23 +83,23 @@ pub fn evaluate(cluster: &ClusterUsage) -> CapacityAdvice {
     advice
 }
 
-/// A cluster, and what follows from its history.
+/// A cluster with its aggregated load history.
 struct CapacityAnalysis<'a> {
     cluster: &'a ClusterUsage,
     now: u32,
     topology: ClusterTopology<'a>,
-    /// By how many hours ago they were.
+    /// Keyed by age in hours.
     hours: BTreeMap<u32, ClusterLoad>,
     weeks: Vec<(f64, ClusterLoad)>,
     peak: ClusterLoad,
 }
 
-/// One node more or less.
+/// The addition or removal of one node.
 #[derive(Clone, Copy)]
 struct ScalingStep<'a> {
-    /// The zone of the new node, or the node that goes.
+    /// The zone of the new node, or the node to remove.
     target: Option<&'a str>,
-    /// Of the processors, after the worst loss.
+    /// The CPU utilization after the worst failure.
     utilization: f64,
 }
 
@@ -148,7 +149,7 @@ impl<'a> CapacityAnalysis<'a> {
         }
     }
 
-    /// A further node in the zone where it helps most.
+    /// Finds the zone where another node helps most.
     fn plan_scale_up(&self, cpu: CpuUsage) -> Option<ScalingStep<'a>> {
         if self.topology.is_one_machine() || self.topology.members.len() >= MAX_NODES {
             return None;
@@ -168,11 +169,12 @@ impl<'a> CapacityAnalysis<'a> {
         }))
     }
 
-    /// The node that would be missed least, if the cluster may shrink.
+    /// Finds the node whose removal has the least impact, if the cluster may shrink.
     fn plan_scale_down(&self, cpu: CpuUsage) -> Option<ScalingStep<'a>> {
         let ClusterUsage { nodes, voters, .. } = self.cluster;
         let min_nodes = MIN_NODES.max(voters.len()).max(self.cluster.view_size);
-        // What a silent node does is a guess, and a dead one may have to go anyway.
+        // The load of an unresponsive node is unknown, and a dead node may have to be removed
+        // anyway.
         let all_reported = nodes.iter().all(|node| node.history.is_ok());
         if nodes.len() <= min_nodes || !all_reported || !self.has_trend() {
             return None;
@@ -258,7 +260,7 @@ impl<'a> CapacityAnalysis<'a> {
     }
 
     fn peaks(&self) -> Vec<MetricPeak> {
-        // The value at which the processors of all nodes would be full, with the same kind of work.
+        // The value at which the same mix of requests would saturate the CPUs of all nodes.
         let extrapolate = |peak: f64, load: &ClusterLoad| {
             let utilization = self.topology.utilization(load.cpu);
             (peak > 0.0 && utilization >= MIN_EXTRAPOLATION_UTILIZATION)
@@ -306,7 +308,7 @@ impl<'a> CapacityAnalysis<'a> {
         value: fn(&ClusterLoad) -> f64,
         limit: impl Fn(f64, &ClusterLoad) -> Option<f64>,
     ) -> MetricPeak {
-        // Of equal hours the latest.
+        // On a tie, take the most recent hour.
         let hours = self
             .hours
             .iter()

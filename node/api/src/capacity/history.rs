@@ -1,4 +1,4 @@
-//! What a node has measured, and what it may use of its machine. Nodes send this to each other.
+//! The load history and resource limits that nodes send to each other.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,47 +9,48 @@ pub const HOUR_MS: u64 = 3_600_000;
 /// How many hours a node keeps: 90 days.
 pub const MAX_HISTORY_HOURS: u32 = 90 * 24;
 
-/// The peaks of one node in one hour. Each figure has its own busiest minute.
+/// The peaks of one node in one hour. Each metric may peak in a different minute.
 ///
-/// As JSON and on the disk it is a row of numbers in this order; a later release may add some at the end.
+/// In JSON and on disk this is a row of numbers in field order. A later release may append columns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u32>", into = "Vec<u32>")]
 pub struct HourlyPeaks {
     /// Hours since the Unix epoch.
     pub hour: u32,
-    /// Nodes that served, this one included.
+    /// The number of serving nodes, including this one.
     pub nodes: u32,
-    /// Sessions that began here in a minute.
+    /// Sessions created on this node per minute.
     pub logins: u32,
     /// Service and proxy tickets that this node issued in a minute.
     pub tickets: u32,
     /// Sessions of the whole cluster.
     pub sessions: u32,
-    /// Thousandths of a processor that the process used over a minute.
+    /// The CPU usage of the process in millicores, averaged over a minute.
     pub cpu: u32,
-    /// The same for password hashes alone.
+    /// The CPU usage of password hashing, in millicores.
     pub password_cpu: u32,
     /// Resident memory in MiB.
     pub memory: u32,
     /// MiB of all tickets, as the node estimates them; 0 if not measured.
     pub ticket_memory: u32,
-    /// The rates of the cluster, if every node that neither drained nor started was as busy as this one. They stay the same
-    /// while the node carries the load of one that restarts. In the order of [`HourlyPeaks::rates`]; `u32::MAX` if not measured.
+    /// This node's rates, extrapolated to all nodes that were neither draining nor starting. The
+    /// values do not rise while the node carries the load of a restarting peer. They are in the
+    /// order of [`HourlyPeaks::rates`], and `u32::MAX` if not measured.
     pub cluster_rates: [u32; 4],
 }
 
 impl HourlyPeaks {
-    /// The number of the hour in which a date lies.
+    /// Converts a timestamp to hours since the Unix epoch.
     pub fn hour_number(date_ms: u64) -> u32 {
         u32::try_from(date_ms / HOUR_MS).unwrap_or(u32::MAX)
     }
 
-    /// Sign-ins, tickets, processor and passwords: the figures that nodes divide between them.
+    /// Returns the metrics that load balancing divides among the nodes.
     pub fn rates(&self) -> [u32; 4] {
         [self.logins, self.tickets, self.cpu, self.password_cpu]
     }
 
-    /// The greater of each figure.
+    /// Returns the maximum of each field.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         let pairs = Vec::from(self).into_iter().zip(Vec::from(other));
@@ -100,18 +101,18 @@ impl From<HourlyPeaks> for Vec<u32> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResourceLimit {
-    /// Nodes that name the same id share the amount.
+    /// Nodes that report the same id share the amount.
     pub id: String,
     pub amount: u32,
 }
 
-/// What a node may use. The tightest limit of each list counts.
+/// The resources available to a node. The tightest limit in each list applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MachineLimits {
     /// The same for all nodes under one kernel.
     pub id: String,
-    /// In thousandths of a processor.
+    /// In millicores.
     pub processors: Vec<ResourceLimit>,
     /// In MiB.
     pub memory: Vec<ResourceLimit>,
@@ -121,14 +122,14 @@ pub struct MachineLimits {
     pub password_threads: Option<usize>,
 }
 
-/// The answer of one node.
+/// A node's response to the capacity query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LoadHistory {
     pub node: String,
     pub machine: MachineLimits,
     pub hours: Vec<HourlyPeaks>,
-    /// Why the node cannot keep its peaks over a restart.
+    /// Why the node cannot persist its peaks.
     pub problem: Option<String>,
 }
 
@@ -137,20 +138,20 @@ pub struct LoadHistory {
 pub struct NodeUsage {
     pub name: String,
     pub zone: Option<String>,
-    /// Its answer, or why there is none.
+    /// The node's history, or why it is missing.
     pub history: Result<LoadHistory, HistoryStatus>,
 }
 
-/// Everything that the advice rests on.
+/// The input for the capacity advice.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterUsage {
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// All members, also dead ones.
+    /// All members, including dead ones.
     pub nodes: Vec<NodeUsage>,
     /// `tickets.max_sessions`.
     pub max_sessions: usize,
-    /// Most bytes of all tickets together.
+    /// The limit on the total size of all tickets.
     pub max_ticket_bytes: u64,
     /// `factors.voters`.
     pub voters: Vec<String>,
@@ -159,7 +160,8 @@ pub struct ClusterUsage {
 }
 
 impl NodeUsage {
-    /// Its hours of the last 90 days. Those of the future are from a clock that was wrong.
+    /// Returns the peaks of the last 90 days. Hours in the future come from a wrong clock and are
+    /// skipped.
     pub(super) fn recent_hours(&self, now: u32) -> impl Iterator<Item = &HourlyPeaks> {
         let hours = self.history.iter().flat_map(|history| &history.hours);
         hours.filter(move |peaks| peaks.hour <= now && now - peaks.hour < MAX_HISTORY_HOURS)

@@ -1,14 +1,15 @@
-//! The load of the whole cluster, hour by hour, from the peaks of its nodes.
+//! Estimates the hourly load of the cluster from the peaks of its nodes.
 //!
-//! The busiest minutes of the nodes differ, so a sum of their peaks is an upper bound. Only peaks of the same hour are added.
-//! A restart inflates that sum, because the others carry more meanwhile. [`HourlyPeaks::cluster_rates`] is a second upper bound, which
-//! an uneven load inflates instead. The lower one counts.
+//! Nodes peak in different minutes, so the sum of their peaks in one hour is an upper bound. A
+//! restart inflates that sum, because the other nodes carry more load meanwhile.
+//! [`HourlyPeaks::cluster_rates`] is a second upper bound, which uneven load inflates instead. The
+//! lower of the two is used.
 
 use std::collections::BTreeMap;
 
 use super::{HourlyPeaks, NodeUsage};
 
-/// Busy processors.
+/// CPU usage in cores.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CpuUsage {
     pub(super) total: f64,
@@ -16,19 +17,19 @@ pub(super) struct CpuUsage {
     pub(super) requests: f64,
 }
 
-/// The peaks of the cluster in some time.
+/// The peaks of the cluster during a period.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ClusterLoad {
     pub(super) logins: f64,
     pub(super) tickets: f64,
     pub(super) sessions: f64,
     pub(super) cpu: CpuUsage,
-    /// Of the largest node.
+    /// The highest memory usage of any node.
     pub(super) memory: f64,
     pub(super) ticket_memory: f64,
 }
 
-/// The load of each hour that some node has measured, by how many hours ago it was.
+/// Returns the load of each measured hour, keyed by its age in hours.
 pub(super) fn hourly_load(nodes: &[NodeUsage], now: u32) -> BTreeMap<u32, ClusterLoad> {
     let mut hours: BTreeMap<u32, Vec<&HourlyPeaks>> = BTreeMap::new();
     for hour in nodes.iter().flat_map(|node| node.recent_hours(now)) {
@@ -49,7 +50,8 @@ impl ClusterLoad {
                 .max()
                 .unwrap_or_default()
         };
-        // A node that served then may be dead, replaced or removed by now. It counts like the mean of the others.
+        // A node that served then may since have died or been replaced or removed. Use the mean of
+        // the others for it.
         let scale = (f64::from(max(|hour| hour.nodes)) / peaks.len() as f64).max(1.0);
         let sum = |field: &dyn Fn(&HourlyPeaks) -> u32| {
             peaks.iter().map(|hour| f64::from(field(hour))).sum::<f64>() * scale
@@ -75,7 +77,7 @@ impl ClusterLoad {
         }
     }
 
-    /// The greatest value of each figure.
+    /// Returns the maximum of each metric.
     pub(super) fn peak<'a>(loads: impl IntoIterator<Item = &'a Self>) -> Self {
         loads.into_iter().fold(Self::default(), |max, load| Self {
             logins: max.logins.max(load.logins),
@@ -101,8 +103,9 @@ impl CpuUsage {
         }
     }
 
-    /// The same load in a cluster of `nodes` and one more. Nodes share the passwords, but each handles every session: all
-    /// else grows with the root of their number, as `make bench-growth` measures.
+    /// Estimates the usage after adding a node to a cluster of `nodes`. Password hashing is divided
+    /// among the nodes, but each node handles every session. The remaining work therefore grows
+    /// with the square root of the node count, as `make bench-growth` measures.
     pub(super) fn with_extra_node(self, nodes: usize) -> Self {
         let overhead = self.requests * ((1.0 + 1.0 / nodes.max(1) as f64).sqrt() - 1.0);
         Self {

@@ -1,6 +1,8 @@
-//! Whether a cluster has the right size: what the nodes have measured, and what `castor capacity` makes of it.
+//! Capacity planning: the nodes' load measurements, and the advice that `castor capacity` derives
+//! from them.
 //!
-//! [`judge()`] is a pure function from a [`ClusterUsage`] to an [`CapacityAdvice`]; [`phrases`] says the advice in sentences.
+//! `evaluate` is a pure function from [`ClusterUsage`] to [`CapacityAdvice`]. The module `phrases`
+//! renders the advice as sentences.
 
 mod advice;
 mod analysis;

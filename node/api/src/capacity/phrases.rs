@@ -1,4 +1,5 @@
-//! The advice in words. A sentence is a row of phrases, each with a key, so that the console can say it in another language.
+//! Renders capacity advice as text. A sentence is a sequence of phrases, each with a message key,
+//! so that the console can translate it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use super::{
     SizingVerdict,
 };
 
-/// The English text of each key. `{name}` stands for the value of this name.
+/// The English text of each key. `{name}` is a placeholder.
 #[rustfmt::skip]
 pub const ENGLISH: &[(&str, &str)] = &[
     ("keep", "Keep the {nodes} nodes: they handle the peak load, and the data does not show that fewer would."),
@@ -98,7 +99,7 @@ impl AdvicePhrase {
         self
     }
 
-    /// Its English text.
+    /// Renders the phrase in English.
     pub fn to_english(&self) -> String {
         let text = ENGLISH.iter().find(|(key, _)| *key == self.key);
         let mut text = text.map_or(&*self.key, |(_, text)| text).to_owned();
@@ -109,26 +110,27 @@ impl AdvicePhrase {
     }
 }
 
-/// A share in whole percent. What is used at all is not 0.
+/// Converts a fraction to whole percent. A positive fraction gives at least 1.
 pub fn percent(utilization: f64) -> u64 {
     ((utilization * 100.0).round() as u64).max((utilization > 0.0).into())
 }
 
-/// A sentence in English.
+/// Renders a sentence in English.
 pub fn render_english(sentence: &[AdvicePhrase]) -> String {
     let render =
         |phrase: &AdvicePhrase| phrase.to_english() + if phrase.is_spaced { " " } else { "" };
     sentence.iter().map(render).collect()
 }
 
-/// Whether the number of nodes is right, what a loss would do, and what runs out first.
+/// Builds the sentences on the node count, the effect of a failure, and the first resource to run
+/// out.
 pub fn sentences(advice: &CapacityAdvice) -> [Vec<AdvicePhrase>; 3] {
     let first = advice.forecasts.first();
     let first = first.map_or(Vec::new(), |first| forecast_sentence(first, advice));
     [sizing_sentence(advice), failure_sentence(advice), first]
 }
 
-/// What the advice rests on, a sentence for each.
+/// Builds the sentences that describe the data behind the advice.
 pub fn basis(advice: &CapacityAdvice) -> Vec<AdvicePhrase> {
     let mut phrases = vec![match advice.hours {
         0 => AdvicePhrase::new("basis_none"),
@@ -144,7 +146,7 @@ pub fn basis(advice: &CapacityAdvice) -> Vec<AdvicePhrase> {
         let names: Vec<&str> = matching.map(|node| node.node.as_str()).collect();
         (!names.is_empty()).then(|| AdvicePhrase::new(key).with("names", names.join(", ")))
     };
-    // A restart may cost a node an hour.
+    // A node may lose an hour of history in a restart.
     let is_short = |node: &NodePeaks| (node.hours + 1) * 10 < advice.hours * 9;
     let gaps = [
         list_nodes("basis_silent", &|node| {

@@ -1,11 +1,11 @@
-//! Invented clusters, and the advice that each must get.
+//! Tests the advice for synthetic clusters.
 
 use super::*;
 
 const NOW: u32 = 500_000;
 
-/// Nodes on machines of their own with 2 processors and 4 GiB. Each has checked passwords with `busy` thousandths of a
-/// processor in every hour of `days`.
+/// Builds a cluster in which each node has its own machine with 2 CPUs and 4 GiB, and has spent
+/// `millicores` on password hashing in every hour of `days`.
 fn cluster(nodes: u32, days: u32, millicores: u32) -> ClusterUsage {
     let node = |number: u32| {
         let name = format!("cas{number}");
@@ -74,7 +74,7 @@ impl ClusterUsage {
         })
     }
 
-    /// A letter for the zone of each node.
+    /// `zones` has one character for each node.
     fn with_zones(mut self, zones: &str) -> Self {
         for (node, zone) in self.nodes.iter_mut().zip(zones.chars()) {
             node.zone = Some(zone.to_string());
@@ -95,7 +95,7 @@ impl ClusterUsage {
         self
     }
 
-    /// The first nodes share the machine of the very first.
+    /// Moves the first `nodes` nodes to the machine of the first node.
     fn with_shared_machine(self, nodes: usize) -> Self {
         let first = self.nodes[0].history.as_ref().unwrap().machine.clone();
         self.map_histories(|index, history| {
@@ -105,7 +105,7 @@ impl ClusterUsage {
         })
     }
 
-    /// The processors' load has grown by this many thousandths a day.
+    /// Makes the CPU usage grow by `per_day` millicores a day.
     fn with_growth(self, per_day: u32) -> Self {
         self.map_hours(|_, age, peaks| {
             peaks.cpu -= per_day * age / 24;
@@ -194,7 +194,7 @@ fn failure_impact_covers_nodes_zones_and_machines() {
 #[test]
 #[rustfmt::skip]
 fn forecast_needs_clear_trend_of_four_weeks() {
-    // 30,000 are left, and 480 go each day.
+    // There is room for 30,000 more sessions, and 480 are added each day.
     let sessions = |_, age, peaks: &mut HourlyPeaks| peaks.sessions = 70_000 - 20 * age;
     let memory = |_, age, peaks: &mut HourlyPeaks| peaks.memory = 3_600 - age;
     let ticket_memory = |_, age, peaks: &mut HourlyPeaks| peaks.ticket_memory = 7_500 - age;
@@ -245,7 +245,7 @@ fn missing_history_is_reported_and_does_not_lower_load() {
         let advice = evaluate(&cluster);
         assert!(advice.basis.join(" ").contains(expected), "{:?}", advice.basis);
         assert_eq!(find_peak(&advice, CapacityMetric::SignIns).peak, 1_800.0, "{expected}");
-        // A silent node counts as lost already.
+        // An unresponsive node is treated as already lost.
         let percent = if expected.starts_with("No answer") { 60 } else { 30 };
         assert_eq!(phrases::percent(advice.node_loss.unwrap().utilization), percent, "{expected}");
     }
@@ -336,7 +336,7 @@ fn rolling_restart_and_uneven_load_do_not_raise_peaks() {
     assert_eq!(evaluate(&restarted()).verdict, SizingVerdict::Keep);
     let lopsided = busy().map_hours(uneven).map_hours(evenly);
     assert_eq!(peaks(lopsided), [1_800.0, 9_000.0, 3.0]);
-    // The release before measures no rates of the cluster, so only the sum is known.
+    // Older releases do not measure cluster rates, so only the sum is known.
     assert_eq!(
         peaks(restarted().map_hours(older)),
         [2_700.0, 13_500.0, 4.5]

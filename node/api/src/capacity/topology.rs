@@ -1,6 +1,7 @@
-//! How much of their processors some nodes need for a load, and how much when one of them, a zone or a machine is lost.
+//! Computes the CPU utilization of a cluster, both intact and after the failure of a node, a zone
+//! or a machine.
 //!
-//! A proxy gives each node the same load, so the weakest one sets the limit.
+//! The load balancer gives each node the same load, so the weakest node sets the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +16,16 @@ const RECENT_HOURS: u32 = 7 * 24;
 pub(super) struct TopologyNode<'a> {
     pub(super) name: &'a str,
     pub(super) zone: Option<&'a str>,
-    /// If it is unknown, the node counts like the weakest of the others.
+    /// If this is unknown, the node is assumed to equal the weakest of the others.
     pub(super) machine: Option<&'a MachineLimits>,
 }
 
-/// The nodes of a cluster as it is, or as it might be.
+/// The nodes of an actual or hypothetical cluster.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterTopology<'a> {
     pub(super) members: Vec<TopologyNode<'a>>,
-    /// Whether the settings for threads count.
     pub(super) apply_thread_limits: bool,
-    /// The part of the load that each zone gets.
+    /// The fraction of the load that each zone receives.
     zone_shares: BTreeMap<&'a str, f64>,
 }
 
@@ -33,11 +33,11 @@ impl<'a> ClusterTopology<'a> {
     pub(super) fn new(nodes: &'a [NodeUsage], now: u32) -> Self {
         let machine = |node: &'a NodeUsage| Some(&node.history.as_ref().ok()?.machine);
         let machines: Vec<&MachineLimits> = nodes.iter().filter_map(machine).collect();
-        // Where all that answer share a machine, as in a demo, the others will be there, too.
+        // If all responding nodes share a machine, as in a demo, assume that the others do too.
         let shared_machine = machines.get(1).copied();
         let shared_machine = shared_machine
             .filter(|shared_machine| machines.iter().all(|other| other.id == shared_machine.id));
-        // A node that does not answer may be dead, and then it carries nothing.
+        // An unresponsive node may be dead, so assume that it carries no load.
         let live_nodes = nodes.iter();
         let live_nodes =
             live_nodes.filter(|node| !matches!(node.history, Err(HistoryStatus::NoAnswer)));
@@ -53,7 +53,6 @@ impl<'a> ClusterTopology<'a> {
         }
     }
 
-    /// The same without some nodes.
     pub(super) fn without(&self, is_removed: impl Fn(&TopologyNode<'_>) -> bool) -> Self {
         let mut remaining = self.clone();
         remaining.members.retain(|member| !is_removed(member));
@@ -76,17 +75,16 @@ impl<'a> ClusterTopology<'a> {
                 .any(|names| names.len() == node_count)
     }
 
-    /// The processors of one of these nodes.
     pub(super) fn cpus_per_node(&self, machine: &MachineLimits) -> Option<f64> {
         Some(self.effective_limit(machine, |machine| &machine.processors)? / 1000.0)
     }
 
-    /// The memory of one of these nodes, in MiB.
+    /// Returns the memory available to a node, in MiB.
     pub(super) fn memory_per_node(&self, machine: &MachineLimits) -> Option<f64> {
         self.effective_limit(machine, |machine| &machine.memory)
     }
 
-    /// The least that `of` gives for a node.
+    /// Returns the minimum of `value` over all nodes with known limits.
     pub(super) fn min_per_node(
         &self,
         value: impl Fn(&MachineLimits) -> Option<f64>,
@@ -98,12 +96,12 @@ impl<'a> ClusterTopology<'a> {
         values.min_by(f64::total_cmp)
     }
 
-    /// The share of their processors that all nodes need for this work.
+    /// Returns the CPU utilization when all nodes are up.
     pub(super) fn utilization(&self, cpu: CpuUsage) -> f64 {
         self.remaining_utilization(self, cpu)
     }
 
-    /// The same after the worst loss that leaves a node.
+    /// Returns the CPU utilization after the worst failure that at least one node survives.
     pub(super) fn worst_utilization(&self, cpu: CpuUsage) -> f64 {
         let losses = [
             self.node_loss(cpu),
@@ -118,7 +116,7 @@ impl<'a> ClusterTopology<'a> {
         worst_impact(self.members.iter().filter_map(|lost| {
             let remaining = self.without(|member| member.name == lost.name);
             let loss = self.failure_impact(lost.name, &remaining, cpu)?;
-            // A proxy may ask the nodes of its own zone for as long as one of them is left.
+            // A load balancer may keep requests within its zone as long as a node is left there.
             let in_zone = remaining.without(|member| member.zone != lost.zone);
             let zone_share = lost.zone.and_then(|zone| self.zone_shares.get(zone));
             let in_zone = zone_share.and_then(|zone_share| {
@@ -149,7 +147,7 @@ impl<'a> ClusterTopology<'a> {
         })
     }
 
-    /// The share that `rest`, which are some of these nodes, need for this work.
+    /// Returns the CPU utilization if only the `remaining` nodes carry the load.
     fn remaining_utilization(&self, remaining: &Self, cpu: CpuUsage) -> f64 {
         let is_known = remaining
             .members
@@ -175,7 +173,8 @@ impl<'a> ClusterTopology<'a> {
             .max(utilization(cpu.requests, requests))
     }
 
-    /// The tightest limit of a node, when each limit is divided among the nodes that share it.
+    /// Returns the tightest limit of a node, after dividing each limit among the nodes that share
+    /// it.
     fn effective_limit(
         &self,
         machine: &MachineLimits,
@@ -196,7 +195,7 @@ impl<'a> ClusterTopology<'a> {
         shares.min_by(f64::total_cmp)
     }
 
-    /// The names of the nodes on each machine.
+    /// Returns the names of the nodes on each machine.
     fn machines(&self) -> BTreeMap<&'a str, Vec<&'a str>> {
         let mut machines: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for member in &self.members {
@@ -212,7 +211,8 @@ fn worst_impact(losses: impl Iterator<Item = FailureImpact>) -> Option<FailureIm
     losses.max_by(|a, b| a.utilization.total_cmp(&b.utilization))
 }
 
-/// The part of the recent work that each zone did; nothing unless every node has told of its own.
+/// Returns each zone's fraction of the recent CPU usage. The map is empty unless every node has a
+/// zone and recent peaks.
 fn zone_shares(nodes: &[NodeUsage], now: u32) -> BTreeMap<&str, f64> {
     let mut shares: BTreeMap<&str, f64> = BTreeMap::new();
     for node in nodes {

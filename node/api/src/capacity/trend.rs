@@ -1,6 +1,8 @@
-//! Where a figure is heading, from the peaks of whole weeks, so that weekends do not count as a decline.
+//! Fits a linear trend to a metric. It uses weekly peaks, so that weekends do not look like a
+//! decline.
 //!
-//! The line is that of Theil and Sen, the median of the slopes between all pairs of weeks: one odd week does not move it.
+//! The slope is the Theil-Sen estimator: the median of the slopes between all pairs of weeks. A
+//! single outlier does not move it.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +11,16 @@ use super::load::ClusterLoad;
 pub(super) const WEEK_HOURS: u32 = 7 * 24;
 /// With fewer hours, a week may lack its busiest day.
 const MIN_HOURS_PER_WEEK: usize = 6 * 24;
-/// Weeks that a trend needs.
+/// The number of weeks that a trend needs.
 pub(super) const MIN_WEEKS: usize = 4;
-/// The part of all pairs of weeks in which the later one must be higher; less is noise.
+/// The fraction of all pairs of weeks in which the later week must be higher. Anything less is
+/// noise.
 const MIN_RISING_FRACTION: f64 = 0.75;
-/// No trend is followed for more days than this.
+/// How far a trend is extrapolated.
 const HORIZON_DAYS: f64 = 365.0;
 
-/// The peak of each week that was measured, with the day of its middle: today is 0, the past is below. The latest comes first.
+/// Returns the midpoint and the peak of each measured week, latest first. The midpoint is in days
+/// relative to today.
 pub(super) fn weekly_peaks(hours: &BTreeMap<u32, ClusterLoad>) -> Vec<(f64, ClusterLoad)> {
     let mut weeks: BTreeMap<u32, Vec<&ClusterLoad>> = BTreeMap::new();
     for (age, load) in hours {
@@ -27,7 +31,7 @@ pub(super) fn weekly_peaks(hours: &BTreeMap<u32, ClusterLoad>) -> Vec<(f64, Clus
     weeks.into_iter().map(peak).collect()
 }
 
-/// A share that rises.
+/// A rising linear trend.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UtilizationTrend {
     today: f64,
@@ -35,7 +39,8 @@ pub(super) struct UtilizationTrend {
 }
 
 impl UtilizationTrend {
-    /// The trend of a share; `None` if there are too few weeks, or it does not clearly rise. A week with 0 was not measured.
+    /// Returns `None` if there are too few weeks or the utilization does not clearly rise. A value
+    /// of 0 means that the week was not measured.
     pub(super) fn fit(
         weeks: &[(f64, ClusterLoad)],
         utilization: impl Fn(&ClusterLoad) -> f64,
@@ -70,7 +75,8 @@ impl UtilizationTrend {
         self.today + self.per_day * f64::from(days)
     }
 
-    /// Days until the share is 1, at least one; `None` if that is too far away to say.
+    /// Returns the days until the limit is reached (at least one), or `None` if that is beyond the
+    /// horizon.
     pub(super) fn days_left(self) -> Option<u32> {
         let days = ((1.0 - self.today) / self.per_day).round().max(1.0);
         (days <= HORIZON_DAYS).then_some(days as u32)

@@ -3,7 +3,7 @@
 use super::diagnostics::ClusterDiagnostics;
 use super::finding::{CheckOutcome, finding};
 
-/// `None` if every source can be asked.
+/// Returns `None` if every source supports account lookups.
 pub(super) fn check_sources(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
     let directories = diagnostics
         .unchecked_directories
@@ -24,7 +24,7 @@ pub(super) fn check_sources(diagnostics: &ClusterDiagnostics) -> Option<CheckOut
     (!reasons.is_empty()).then_some(CheckOutcome::Untested(message))
 }
 
-/// Castor cannot know whether the institution gives user names out again.
+/// Castor cannot know whether the institution reassigns user names.
 pub(super) fn check_subject_reuse(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
     const MAX_LISTED: usize = 5;
     let clients = &diagnostics.clients_with_names;
@@ -41,7 +41,8 @@ pub(super) fn check_subject_reuse(diagnostics: &ClusterDiagnostics) -> Option<Ch
     (!clients.is_empty()).then_some(CheckOutcome::Untested(message))
 }
 
-/// `None` if no conflict was found. Only a sample of the names is checked, so that proves nothing.
+/// Returns `None` if no conflict was found. Only a sample of the names is checked, so conflicts may
+/// still exist.
 pub(super) fn check_name_conflicts(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
     let findings = diagnostics.name_conflicts.iter().map(|(user, sources)| {
         let message = format!(

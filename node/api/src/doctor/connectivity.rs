@@ -1,9 +1,9 @@
-//! Judges what the asked node does not reach, and whether it waits for an operator.
+//! Checks the connectivity of the queried node, and whether its startup is blocked.
 
 use super::finding::{CheckOutcome, finding};
 use crate::status::{NodeStatus, UnreachableSeedInfo};
 
-/// Whether every seed has answered, and the node is neither cut off nor waiting.
+/// Checks that every seed has responded, and that the node is neither isolated nor blocked.
 pub(super) fn check(status: &NodeStatus) -> CheckOutcome {
     let node = &status.node;
     let seeds = status.seeds.iter().flatten().map(|seed| {

@@ -1,4 +1,4 @@
-//! What nodes tell `castor doctor`.
+//! The diagnostic data that nodes report to `castor doctor`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,14 +10,15 @@ use crate::oidc::OidcProvider;
 use crate::status::NodeStatus;
 use crate::upstream::UpstreamState;
 
-/// What a node writes about itself. The names are short because a note is.
+/// The details that a node publishes about itself. The serialized names are short because space in
+/// gossip is limited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
     #[serde(rename = "v")]
     pub version: String,
     #[serde(rename = "r")]
     pub revision: String,
-    /// `profiled` or `plain`, which is no difference between releases.
+    /// `profiled` or `plain`. Ignored when releases are compared.
     #[serde(rename = "p", default)]
     pub build: Option<String>,
     /// Digests of the files in `services.folder`.
@@ -29,28 +30,28 @@ pub struct NodeInfo {
     /// Digest of the users file.
     #[serde(rename = "u")]
     pub users: String,
-    /// When the certificate of the node ends, in seconds since the Unix epoch.
+    /// When the node certificate expires, in seconds since the Unix epoch.
     #[serde(rename = "e")]
     pub expires: Option<i64>,
     /// Whether the receive buffer of the cluster port is smaller than it should be.
     #[serde(rename = "b")]
     pub small_buffer: bool,
-    /// Files that the process may open; absent if there is no limit.
+    /// Absent if there is no limit.
     #[serde(rename = "f")]
     pub open_file_limit: Option<u64>,
     /// `http.max_connections`.
     #[serde(rename = "c")]
     pub max_connections: u64,
-    /// MiB that are free for logs, counted up to 1,024; absent if this is unknown.
+    /// Free space for logs, capped at 1,024. Absent if unknown.
     #[serde(rename = "m")]
     pub free_space_mib: Option<u64>,
-    /// Files, or parts of them, that were left out because of a mistake.
+    /// The number of files, or parts of files, that were skipped because of an error.
     #[serde(rename = "l")]
     pub skipped_files: usize,
-    /// Stored definitions of which a file gets all requests.
+    /// The number of stored definitions that a file overrides completely.
     #[serde(rename = "h", default)]
     pub overridden_definitions: usize,
-    /// Whether `node.state_folder` ends with the container.
+    /// Whether `node.state_folder` is lost when the container is removed.
     #[serde(rename = "x", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_ephemeral: bool,
     /// Whether the server can read a join token.
@@ -58,42 +59,40 @@ pub struct NodeInfo {
     pub reads_token: bool,
 }
 
-/// What one node says.
+/// One node's report on itself and its links.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeReport {
     /// The current key and a digest of the key ring.
     pub keys: String,
-    /// Its links, each with the largest datagram that passes; 0 while this is not known.
+    /// The maximum datagram size to each linked peer, or 0 if it is not known yet.
     pub links: BTreeMap<String, u16>,
-    /// Absent if its release writes something else.
+    /// Absent if the node's release uses another format.
     #[serde(rename = "about")]
     pub info: Option<NodeInfo>,
 }
 
-/// Something that is not the same on all nodes.
+/// A difference between the queried node and some of its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDifference {
     #[serde(rename = "what")]
     pub kind: DifferenceKind,
-    /// Where to look: names of files or keys. Empty if the asked node has nothing of the kind.
+    /// The files or settings that may differ. Empty if they exist only on the peers.
     pub names: Vec<String>,
-    /// The nodes that differ from the asked one.
+    /// The nodes that differ from the queried node.
     pub nodes: Vec<String>,
 }
 
-/// A setting that some nodes have, and others do not.
+/// A setting that only some nodes have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingSetting {
     pub key: String,
-    /// The nodes without it.
     #[serde(rename = "without")]
     pub missing_on: Vec<String>,
-    /// The nodes that have it.
     #[serde(rename = "with")]
     pub present_on: Vec<String>,
 }
 
-/// What differs.
+/// The kind of data that differs between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DifferenceKind {
     Definitions,
@@ -102,7 +101,7 @@ pub enum DifferenceKind {
 }
 
 impl DifferenceKind {
-    /// What nodes have of it.
+    /// Returns the name used in messages.
     pub fn label(self) -> &'static str {
         match self {
             Self::Definitions => "service definitions",
@@ -117,11 +116,11 @@ impl DifferenceKind {
 pub struct CertificateFile {
     pub key: String,
     pub path: PathBuf,
-    /// When the first of them ends, in seconds since the Unix epoch.
+    /// When the first certificate expires, in seconds since the Unix epoch.
     pub expires: i64,
 }
 
-/// Settings that the command needs; times in milliseconds.
+/// The settings that the checks need. Timeouts are in milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DiagnosticSettings {
     pub public_url: Option<String>,
@@ -131,88 +130,87 @@ pub struct DiagnosticSettings {
     pub idle_timeout: u64,
     pub request_timeout: u64,
     pub drain_timeout: u64,
-    /// The protocols of programs at which people need no second factor although a rule demands one.
+    /// The protocols in which API clients need no second factor, even if a rule requires one.
     #[serde(rename = "exempt_programs", default)]
     pub exempt_protocols: Vec<String>,
 }
 
-/// Where people sign in from.
+/// The distribution of sessions over client addresses.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LoginAddressStats {
     pub sessions: usize,
-    /// The most frequent address, and the number of its sessions.
+    /// The most frequent address.
     pub address: String,
     #[serde(rename = "most")]
     pub address_sessions: usize,
 }
 
-/// What one node knows of the other providers at which people sign in.
+/// One node's view of the external IdPs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeUpstreams {
     pub providers: Vec<UpstreamState>,
-    /// What its own templates lack for them, one sentence each.
+    /// What the node's custom templates lack for these IdPs, one sentence each.
     pub templates: Vec<String>,
 }
 
-/// A definition that does not fit the providers.
+/// A service definition that does not match the configured external IdPs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MisconfiguredDefinition {
     pub id: i64,
     pub name: String,
-    /// The names in its `allowedProviders` that no provider has.
+    /// The names in `allowedProviders` that match no IdP.
     pub unknown: Vec<String>,
-    /// Whether it takes neither a password nor a provider that there is.
+    /// Whether the definition allows neither passwords nor any existing IdP.
     #[serde(rename = "is_shut")]
     pub blocks_all_logins: bool,
 }
 
-/// The other providers at which people sign in, and what depends on them.
+/// The state of the external IdPs and of the configuration that depends on them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpstreamDiagnostics {
-    /// What the nodes have answered, the asked one included.
+    /// The responses of all nodes, including the queried one.
     pub nodes: BTreeMap<String, NodeUpstreams>,
     pub definitions: Vec<MisconfiguredDefinition>,
-    /// The directories that find people only with their password.
+    /// The directories that can look up a user only with that user's password.
     pub unsearchable: Vec<String>,
     /// The providers with `account = "none"`.
     pub without_accounts: Vec<String>,
 }
 
-/// Everything that the asked node knows.
+/// Everything that the queried node knows about the cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterDiagnostics {
     /// As `castor status` shows it.
     pub status: NodeStatus,
-    /// What each node says, this one included.
+    /// The reports of all nodes, including the queried one.
     pub nodes: BTreeMap<String, NodeReport>,
     pub differences: Vec<NodeDifference>,
     /// Settings that some nodes lack. They are in [`Self::differences`], too.
     #[serde(rename = "lacking")]
     pub missing_settings: Vec<MissingSetting>,
-    /// The stored definitions that files of nodes replace, each as `id (file)`, with the nodes.
+    /// The stored definitions that files override, each as `id (file)`, with the affected nodes.
     #[serde(rename = "hidden")]
     pub overridden_definitions: BTreeMap<String, Vec<String>>,
-    /// The nodes that decide about one-time codes, if somebody needs them.
+    /// The MFA voters, if any user needs one-time codes.
     pub voters: Option<Vec<String>>,
-    /// The nodes that do not vote on one-time codes yet, each with the seconds until it does.
+    /// The nodes that do not vote on one-time codes yet, with the remaining wait in seconds.
     #[serde(rename = "silent")]
     pub voting_delays: BTreeMap<String, u64>,
-    /// The nodes that have had other documents than the asked one for some seconds.
+    /// The nodes whose documents have differed from those of the queried node for several seconds.
     #[serde(rename = "behind")]
     pub lagging_nodes: Vec<String>,
-    /// Definitions for applications that speak OpenID Connect or OAuth 2.
+    /// The number of service definitions for OIDC and OAuth 2 clients.
     pub oidc_clients: usize,
-    /// What these applications use.
     pub oidc_provider: OidcProvider,
-    /// Whether the settings say that the institution is in a federation.
+    /// Whether the institution is configured as a member of a federation.
     pub in_federation: bool,
-    /// The names of applications that accept only Duo, where it is not set up.
+    /// The services that accept only Duo although it is not configured.
     pub without_duo: Vec<String>,
-    /// The directories that cannot be asked about an account without its password.
+    /// The directories that cannot look up an account without its password.
     #[serde(default)]
     pub unchecked_directories: Vec<String>,
     /// User names that several account sources have, with those sources.
@@ -226,7 +224,7 @@ pub struct ClusterDiagnostics {
     /// A variable of the node's environment that names a proxy, while `outbound.proxy` is not set.
     #[serde(default)]
     pub ignored_proxy_variable: Option<String>,
-    /// Why the health check of Duo has failed at the asked node.
+    /// Why the Duo health check failed on the queried node.
     pub duo_failure: Option<String>,
     pub upstreams: UpstreamDiagnostics,
     pub certificates: Vec<CertificateFile>,
@@ -234,11 +232,11 @@ pub struct ClusterDiagnostics {
     pub log_folder: PathBuf,
     /// Absent while another search runs.
     pub sign_ins: Option<LoginAddressStats>,
-    /// Lets the command ask a node through the proxy.
+    /// Authorizes the command to send a probe through the reverse proxy.
     pub token: String,
 }
 
-/// How a request arrived at a node.
+/// Describes how a probe request arrived at a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ProbeResponse {
     pub node: String,
@@ -248,7 +246,7 @@ pub struct ProbeResponse {
     pub tls: bool,
     /// Whether the peer is in `http.trusted_proxies`.
     pub trusted: bool,
-    /// The address that the node takes for the client's.
+    /// The client address as the node determines it.
     pub client: Option<IpAddr>,
     /// The last address in `X-Forwarded-For`.
     pub forwarded_for: Option<String>,
@@ -256,22 +254,22 @@ pub struct ProbeResponse {
     pub https: bool,
     /// The request id that the node takes from `http.request_id_header`.
     pub request_id: Option<String>,
-    /// Absent from an older release, and from a node that is the last resort now.
+    /// Absent on older releases, and on a node that is currently not primary.
     #[serde(default)]
     pub proxy_choice: Option<PrimaryRouting>,
 }
 
-/// How the reverse proxy learns that a node is only its last resort.
+/// How the reverse proxy detects that a node should be used only as a last resort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PrimaryRouting {
     /// The request came to `http.primary_listen`.
     PrimaryPort,
-    /// Something asks the health endpoint for it.
+    /// The health endpoint is polled for this state.
     HealthCheck,
-    /// It does not, although `http.primary_listen` is set.
+    /// The proxy does not detect it, although `http.primary_listen` is set.
     PortUnused,
-    /// It does not.
+    /// The proxy does not detect it.
     #[serde(rename = "blind")]
     Unaware,
 }

@@ -1,12 +1,12 @@
-//! Judges Duo.
+//! Checks the Duo integration.
 
 use super::diagnostics::ClusterDiagnostics;
 use super::finding::{CheckOutcome, finding};
 
-/// Most applications that a finding names.
 const MAX_LISTED_SERVICES: usize = 5;
 
-/// Whether Duo is set up where applications need it, and takes the requests of the asked node.
+/// Checks that Duo is configured if services need it, and that it accepts requests from the queried
+/// node.
 pub(super) fn check(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let names = &diagnostics.without_duo;
     let missing = (!names.is_empty()).then(|| {

@@ -1,27 +1,27 @@
-//! What a check of the cluster can come to.
+//! The results of health checks.
 
-/// Something that is wrong.
+/// A problem that a check has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub code: &'static str,
-    /// One sentence with the values.
+    /// One sentence that describes the problem, with the observed values.
     pub message: String,
-    /// One sentence.
+    /// One sentence on how to fix it.
     pub remedy: String,
 }
 
-/// What a check has come to.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckOutcome {
     Passed,
     /// At least one finding.
     Failed(Vec<Finding>),
-    /// Why it could not be tested.
+    /// The check could not run, for the given reason.
     Untested(String),
 }
 
 impl CheckOutcome {
-    /// Good without findings.
+    /// Returns `Passed` if there are no findings.
     pub fn from_findings(findings: Vec<Finding>) -> Self {
         match findings.is_empty() {
             true => Self::Passed,
@@ -33,7 +33,7 @@ impl CheckOutcome {
         Self::Failed(vec![finding(code, message, remedy)])
     }
 
-    /// The same, unless nothing was found although a part could not be tested.
+    /// Turns `Passed` into `Untested` if a part of the check could not run.
     pub fn or_untested(self, untested: Option<String>) -> Self {
         match (self, untested) {
             (Self::Passed, Some(reason)) => Self::Untested(reason),
@@ -50,7 +50,7 @@ pub fn finding(code: &'static str, message: String, remedy: impl Into<String>) -
     }
 }
 
-/// The sentence of the only finding, for tests.
+/// Asserts that there is exactly one finding, with this code, and returns its message. For tests.
 #[doc(hidden)]
 #[expect(clippy::panic, reason = "only tests use it")]
 #[track_caller]

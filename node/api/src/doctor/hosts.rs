@@ -1,20 +1,20 @@
-//! Judges the hosts of the nodes: files, limits, free space, certificates and time-outs.
+//! Checks the hosts of the nodes: files, limits, free space, certificates and timeouts.
 
 use super::finding::{CheckOutcome, finding};
 use super::nodes::{describe_missing_reports, node_infos};
 use super::{ClusterDiagnostics, DiagnosticSettings};
 use castor_util::formatting::pluralize;
 
-/// A certificate that ends sooner is a finding; the alert has the same. In seconds.
+/// A certificate that expires within this time is reported. The alert uses the same value.
 const EXPIRY_WARNING_SECS: i64 = 14 * 86_400;
-/// Files that a node needs besides its connections.
+/// File descriptors that a node needs besides its connections.
 const RESERVED_FILES: u64 = 200;
-/// Free space below this is a finding, in MiB.
 const MIN_FREE_MIB: u64 = 512;
-/// Time after which nginx, as recommended, closes a kept connection, in milliseconds. Other proxies keep them longer.
+/// The keep-alive timeout of nginx in the recommended configuration. Other proxies keep connections
+/// longer.
 const PROXY_IDLE_TIMEOUT_MS: u64 = 60_000;
 
-/// What is wrong with a certificate that ends at `expires`; `None` if that is far enough away.
+/// Describes the expiry of a certificate that has expired or will expire soon.
 pub fn expiry_warning(expires: i64, now: i64) -> Option<String> {
     let days = (expires - now) / 86_400;
     match expires - now {
@@ -30,7 +30,7 @@ pub fn expiry_warning(expires: i64, now: i64) -> Option<String> {
     }
 }
 
-/// Whether the certificates of all nodes, and the files that the asked one trusts, last a while.
+/// Checks the expiry of all node certificates, and of the certificate files of the queried node.
 pub(super) fn check_certificates(diagnostics: &ClusterDiagnostics, now: i64) -> CheckOutcome {
     let local_node = diagnostics.status.node.as_str();
     let files = diagnostics.certificates.iter().filter_map(|file| {
@@ -66,7 +66,7 @@ pub(super) fn check_certificates(diagnostics: &ClusterDiagnostics, now: i64) -> 
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether every node took all of its files.
+/// Checks that every node has loaded all its files.
 pub(super) fn check_files(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let affected = node_infos(diagnostics).filter(|(_, info)| info.skipped_files > 0);
     let findings = affected.map(|(node, info)| {
@@ -81,7 +81,7 @@ pub(super) fn check_files(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether every node got the receive buffer that it asked for.
+/// Checks that every node got the receive buffer size that it requested.
 pub(super) fn check_receive_buffers(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let affected: Vec<&str> = node_infos(diagnostics)
         .filter(|(_, info)| info.small_buffer)
@@ -106,7 +106,7 @@ pub(super) fn check_receive_buffers(diagnostics: &ClusterDiagnostics) -> CheckOu
     CheckOutcome::failure("receive-buffer", message, remedy)
 }
 
-/// Whether every node may open as many files as it may have connections.
+/// Checks that each node's open file limit covers its connection limit.
 pub(super) fn check_file_limits(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let findings = node_infos(diagnostics).filter_map(|(node, info)| {
         let files = info
@@ -126,7 +126,8 @@ pub(super) fn check_file_limits(diagnostics: &ClusterDiagnostics) -> CheckOutcom
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether the nodes keep their state when their containers are replaced, and keep no join token.
+/// Checks that node state survives the replacement of a container, and that no server can read the
+/// join token.
 pub(super) fn check_containers(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let findings = node_infos(diagnostics).flat_map(|(node, info)| {
 let state = info.is_ephemeral.then(|| finding("state-ephemeral",
@@ -141,7 +142,7 @@ format!("The server on {node} can read the join token. An attacker who controls 
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether there is space for logs.
+/// Checks that there is disk space for logs.
 pub(super) fn check_disk_space(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let findings = node_infos(diagnostics).filter_map(|(node, info)| {
         let free_mib = info
@@ -158,7 +159,8 @@ pub(super) fn check_disk_space(diagnostics: &ClusterDiagnostics) -> CheckOutcome
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether a program can sign in with a stolen password where a browser needs a second factor.
+/// Reports protocols in which an API client can log in with a stolen password although browsers
+/// need a second factor.
 pub(super) fn check_mfa_exemptions(settings: &DiagnosticSettings) -> CheckOutcome {
     if settings.exempt_protocols.is_empty() {
         return CheckOutcome::Passed;
@@ -175,7 +177,7 @@ pub(super) fn check_mfa_exemptions(settings: &DiagnosticSettings) -> CheckOutcom
     )
 }
 
-/// Whether the time-outs of the asked node are in order, as far as it knows them.
+/// Checks that the timeouts of the queried node are consistent.
 pub(super) fn check_timeouts(settings: &DiagnosticSettings) -> CheckOutcome {
     let mut findings = Vec::new();
     let seconds = |ms: u64| ms as f64 / 1_000.0;
@@ -219,7 +221,7 @@ mod tests {
         }
     }
 
-    /// Two nodes that are as they should be, of which one is then changed.
+    /// Builds two healthy nodes and applies `change` to the second.
     fn cluster_with(change: impl Fn(&mut NodeInfo)) -> ClusterDiagnostics {
         let mut changed = healthy_node();
         change(&mut changed);

@@ -1,7 +1,7 @@
-//! What the nodes of a cluster know of it, and what is wrong there. `castor doctor` and the console say the same.
+//! Cluster health checks, shared by `castor doctor` and the console.
 //!
-//! [`diagnostics`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. It has no secrets, and no personal data
-//! except conflicting user names.
+//! The module `diagnostics` defines the data that nodes report, and the other modules evaluate it.
+//! The data contains no secrets, and no personal data except conflicting user names.
 
 mod accounts;
 mod connectivity;
@@ -22,11 +22,11 @@ pub use finding::{CheckOutcome, Finding, expect_single_finding, finding};
 pub use hosts::expiry_warning;
 pub use nodes::check_installed_version;
 
-/// Judges everything that the asked node knows of the cluster, with the subject of each check. `now` is in seconds since the
-/// Unix epoch.
+/// Runs all checks and returns each outcome with its title. `now` is in seconds since the Unix
+/// epoch.
 pub fn run_checks(diagnostics: &ClusterDiagnostics, now: i64) -> Vec<(&'static str, CheckOutcome)> {
     let mut checks = vec![
-        // First, because an isolated node takes all others for dead.
+        // This comes first, because an isolated node considers all other nodes dead.
         (
             "seeds and majority",
             connectivity::check(&diagnostics.status),

@@ -1,6 +1,7 @@
-//! Judges the nodes and what is between them.
+//! Checks the nodes and the links between them.
 //!
-//! The asked node knows what every node says of itself and of its links, so that each pair is judged from both ends.
+//! The queried node has every node's report on itself and its links, so each link is checked from
+//! both ends.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,23 +10,21 @@ use super::finding::{CheckOutcome, Finding, finding};
 use super::{ClusterDiagnostics, DifferenceKind, MissingSetting, NodeInfo, NodeReport};
 use crate::status::NodeStatus;
 
-/// From this difference on a clock counts as wrong, in seconds; the alert has the same.
+/// A clock with a larger offset is reported. The alert uses the same value.
 const MAX_CLOCK_OFFSET_SECS: f64 = 2.0;
-/// Most stored definitions that one finding names.
 const MAX_LISTED_DEFINITIONS: usize = 5;
-/// Most findings of one kind about pairs of nodes: three nodes have six directions.
+/// More findings about node pairs than this are summarized. Three nodes have six directed links.
 const MAX_PAIR_FINDINGS: usize = 6;
-/// How many nodes a sentence names, if there are many.
 const MAX_LISTED_NODES: usize = 5;
-/// QUIC works with no less than this, in bytes.
+/// The smallest datagram size that QUIC supports.
 const MIN_DATAGRAM_BYTES: u16 = 1_200;
 
-/// Whether any of these nodes has a link to this one.
+/// Returns whether any node has a link to the node `to`.
 fn is_linked(nodes: &BTreeMap<String, NodeReport>, to: &str) -> bool {
     nodes.values().any(|report| report.links.contains_key(to))
 }
 
-/// The nodes that run, as far as any node can tell.
+/// Returns the nodes that at least one node considers alive.
 pub(super) fn running_nodes(diagnostics: &ClusterDiagnostics) -> BTreeSet<&str> {
     let peers = diagnostics.status.members.iter();
     let peers = peers
@@ -34,7 +33,7 @@ pub(super) fn running_nodes(diagnostics: &ClusterDiagnostics) -> BTreeSet<&str> 
     names.chain([diagnostics.status.node.as_str()]).collect()
 }
 
-/// Those that run and tell nothing about themselves.
+/// Names the running nodes that have not reported their details, if there are any.
 pub(super) fn describe_missing_reports(diagnostics: &ClusterDiagnostics) -> Option<String> {
     let has_reported = |node: &&str| {
         diagnostics
@@ -54,7 +53,6 @@ pub(super) fn describe_missing_reports(diagnostics: &ClusterDiagnostics) -> Opti
     })
 }
 
-/// What every node says about itself, by node.
 pub(super) fn node_infos(
     diagnostics: &ClusterDiagnostics,
 ) -> impl Iterator<Item = (&str, &NodeInfo)> {
@@ -62,7 +60,7 @@ pub(super) fn node_infos(
     nodes.filter_map(|(node, report)| Some((node.as_str(), report.info.as_ref()?)))
 }
 
-/// Whether every node runs and is ready.
+/// Checks that every node is running and ready.
 pub(super) fn check_states(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let status = &diagnostics.status;
     let running = running_nodes(diagnostics);
@@ -86,7 +84,7 @@ pub(super) fn check_states(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     CheckOutcome::from_findings(findings)
 }
 
-/// Whether each two nodes that run have a link, seen from both.
+/// Checks that each pair of running nodes has a link, as seen from both ends.
 pub(super) fn check_links(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let running = running_nodes(diagnostics);
     if running.len() < 2 {
@@ -115,8 +113,8 @@ pub(super) fn check_links(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     summarize_pair_findings(findings)
 }
 
-/// Findings about two nodes each. Thirty nodes are 435 pairs, so many findings become one, which names the node that most have in
-/// common.
+/// Thirty nodes form 435 pairs, so a long list of findings is collapsed into one that names the
+/// most affected node.
 fn summarize_pair_findings(mut findings: Vec<([&str; 2], Finding)>) -> CheckOutcome {
     if findings.len() > MAX_PAIR_FINDINGS {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -136,7 +134,7 @@ fn summarize_pair_findings(mut findings: Vec<([&str; 2], Finding)>) -> CheckOutc
     CheckOutcome::from_findings(findings.into_iter().map(|(_, item)| item).collect())
 }
 
-/// Names in a sentence; of many, only the first ones.
+/// Joins node names for a message, and abbreviates a long list.
 fn format_node_list(nodes: &[impl Borrow<str>]) -> String {
     match nodes.split_at_checked(MAX_LISTED_NODES) {
         Some((first, more @ [_, _, ..])) => format!("{} and {} more", first.join(", "), more.len()),
@@ -144,7 +142,7 @@ fn format_node_list(nodes: &[impl Borrow<str>]) -> String {
     }
 }
 
-/// Whether datagrams of a usual size pass between the nodes, in both directions.
+/// Checks that datagrams of normal size pass between the nodes in both directions.
 pub(super) fn check_datagram_sizes(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let mut findings = Vec::new();
     let (mut links, mut unmeasured) = (0, 0);
@@ -174,7 +172,7 @@ pub(super) fn check_datagram_sizes(diagnostics: &ClusterDiagnostics) -> CheckOut
     summarize_pair_findings(findings).or_untested(untested)
 }
 
-/// Whether the clocks of all hosts agree.
+/// Checks that the clocks of all hosts agree.
 pub(super) fn check_clocks(status: &NodeStatus) -> CheckOutcome {
     let peers = status.members.iter().filter_map(|member| {
         let offset = member.clock_offset_seconds.flatten()?;
@@ -210,7 +208,7 @@ pub(super) fn check_clocks(status: &NodeStatus) -> CheckOutcome {
     CheckOutcome::from_findings(findings.collect())
 }
 
-/// No majority of the clocks shows the same. They are sorted.
+/// Reports that no majority of the clocks agrees. `offsets` must be sorted.
 fn report_clock_disagreement(offsets: &[(f64, &str)]) -> CheckOutcome {
     let nodes: Vec<&str> = offsets.iter().map(|(_, node)| *node).collect();
     let spread = offsets.last().zip(offsets.first());
@@ -226,7 +224,7 @@ fn report_clock_disagreement(offsets: &[(f64, &str)]) -> CheckOutcome {
     )
 }
 
-/// Groups of nodes that say the same, the largest first.
+/// Groups nodes that report the same value, largest group first.
 fn group_by_value<'a>(
     values: impl Iterator<Item = (&'a str, String)>,
 ) -> Vec<(String, Vec<&'a str>)> {
@@ -239,7 +237,7 @@ fn group_by_value<'a>(
     groups
 }
 
-/// Whether all nodes have the same key ring.
+/// Checks that all nodes have the same key ring.
 pub(super) fn check_key_rings(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let report = diagnostics
         .nodes
@@ -270,7 +268,7 @@ pub(super) fn check_key_rings(diagnostics: &ClusterDiagnostics) -> CheckOutcome 
     )
 }
 
-/// Whether all nodes run the same release, and the upgrade to it is finished.
+/// Checks that all nodes run the same release, and that the upgrade to it is finished.
 pub(super) fn check_versions(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let release = |info: &NodeInfo| format!("{} ({})", info.version, info.revision);
     let groups = group_by_value(node_infos(diagnostics).map(|(node, info)| (node, release(info))));
@@ -300,7 +298,7 @@ pub(super) fn check_versions(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     CheckOutcome::Passed.or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Whether the asked node runs the program that is installed: this one.
+/// Checks that the queried node runs the installed version, which is that of the calling command.
 pub fn check_installed_version(status: &NodeStatus, version: &str, revision: &str) -> CheckOutcome {
     let [running_version, running_revision] =
         [&status.version, &status.revision].map(|value| value.as_deref().unwrap_or("unknown"));
@@ -317,10 +315,10 @@ pub fn check_installed_version(status: &NodeStatus, version: &str, revision: &st
     )
 }
 
-/// Whether definitions, settings and users are the same on all nodes.
+/// Checks that service definitions, settings and users are the same on all nodes.
 pub(super) fn check_consistency(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let local_node = &diagnostics.status.node;
-    // Those are named by themselves.
+    // Missing settings get their own findings.
     let is_missing = |name: &&String| {
         diagnostics
             .missing_settings
@@ -373,7 +371,7 @@ pub(super) fn check_consistency(diagnostics: &ClusterDiagnostics) -> CheckOutcom
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// A node that was added or replaced often lacks what somebody has written on the others.
+/// A new or replaced node often lacks a setting that was added by hand on the others.
 fn report_missing_setting(diagnostics: &ClusterDiagnostics, setting: &MissingSetting) -> Finding {
     let without = format_node_list(&setting.missing_on);
     let covers_all_nodes =
@@ -395,7 +393,7 @@ fn report_missing_setting(diagnostics: &ClusterDiagnostics, setting: &MissingSet
     )
 }
 
-/// Whether all nodes have the documents that the cluster keeps, and use them.
+/// Checks that all nodes have the same documents, and that no file overrides them.
 pub(super) fn check_documents(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let local_node = &diagnostics.status.node;
     let mut findings = Vec::new();
@@ -436,7 +434,7 @@ pub(super) fn check_documents(diagnostics: &ClusterDiagnostics) -> CheckOutcome 
     CheckOutcome::from_findings(findings)
 }
 
-/// Whether applications that speak OpenID Connect can sign people in.
+/// Checks that the provider is ready to serve the registered OIDC clients.
 pub(super) fn check_oidc_provider(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let provider = &diagnostics.oidc_provider;
     let clients = match diagnostics.oidc_clients {
@@ -456,7 +454,7 @@ pub(super) fn check_oidc_provider(diagnostics: &ClusterDiagnostics) -> CheckOutc
     CheckOutcome::failure("openid-connect", message, remedy)
 }
 
-/// Whether the next round of a token replacement is safe.
+/// Checks that all nodes have the same join token, so that it is safe to renew.
 pub(super) fn check_tokens(status: &NodeStatus) -> CheckOutcome {
     status
         .describe_tokens()

@@ -1,4 +1,4 @@
-//! Judges the other providers at which people sign in, and sums up what the nodes have seen of each.
+//! Checks the external IdPs, and merges the state that the nodes report for each.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use super::nodes::running_nodes;
 use super::{ClusterDiagnostics, MisconfiguredDefinition, UpstreamDiagnostics};
 use crate::upstream::UpstreamState;
 
-/// Most definitions that one finding names.
 const MAX_LISTED_DEFINITIONS: usize = 5;
 
 impl UpstreamDiagnostics {
-    /// Each provider over all nodes: the oldest metadata, the certificates that end first, and the latest success and error.
+    /// Merges each IdP's state over all nodes: the oldest metadata, the earliest certificate
+    /// expiry, and the latest success and error.
     pub fn summary(&self) -> Vec<UpstreamState> {
         let earliest = |a: Option<u64>, b: Option<u64>| a.into_iter().chain(b).min();
         let mut summary: Vec<UpstreamState> = Vec::new();
@@ -35,7 +35,7 @@ impl UpstreamDiagnostics {
         summary
     }
 
-    /// Each provider at each node.
+    /// Iterates over the state of each IdP on each node.
     fn states(&self) -> impl Iterator<Item = (&str, &UpstreamState)> {
         let nodes = self.nodes.iter();
         nodes.flat_map(|(node, report)| {
@@ -47,7 +47,8 @@ impl UpstreamDiagnostics {
     }
 }
 
-/// Whether people can sign in at the providers; `None` if there is none, and no definition asks for one.
+/// Checks that users can log in at the external IdPs. Returns `None` if none is configured or
+/// referenced.
 pub(super) fn check(diagnostics: &ClusterDiagnostics, now: i64) -> Option<CheckOutcome> {
     let upstreams = &diagnostics.upstreams;
     let summary = upstreams.summary();
@@ -78,7 +79,7 @@ pub(super) fn check(diagnostics: &ClusterDiagnostics, now: i64) -> Option<CheckO
     Some(CheckOutcome::from_findings(findings).or_untested(untested))
 }
 
-/// The nodes that say the same, as words.
+/// Groups nodes that report the same value, and joins their names for a message.
 fn group_by_value<'a, T: Ord>(
     values: impl Iterator<Item = (&'a str, T)>,
 ) -> impl Iterator<Item = (String, T)> {
@@ -103,7 +104,8 @@ fn check_metadata(upstreams: &UpstreamDiagnostics) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Anybody can cause an error. So it counts only while nobody has succeeded, and only for an hour.
+/// Any visitor can cause an error, so it is reported only for an hour, and only if no login has
+/// succeeded.
 fn check_login_failures(state: &UpstreamState, now: i64) -> Option<Finding> {
     let (failed_at, reason) = state.last_error.as_ref()?;
     let is_recent = i64::try_from(failed_at / 1_000).is_ok_and(|failed_at| now < failed_at + 3_600);
@@ -156,7 +158,8 @@ fn check_directories(upstreams: &UpstreamDiagnostics, providers: &[UpstreamState
     findings.collect()
 }
 
-/// One finding for all definitions with the same mistake: an import can bring hundreds.
+/// Reports all definitions with the same error in one finding, because an import can create
+/// hundreds.
 fn check_definitions(definitions: &[MisconfiguredDefinition]) -> Vec<Finding> {
     let mut groups: BTreeMap<(bool, &[String]), Vec<String>> = BTreeMap::new();
     for definition in definitions {
@@ -228,7 +231,7 @@ mod tests {
         Some((NOW.unsigned_abs() + days * 86_400) * 1_000)
     }
 
-    /// Three nodes with one provider; `change` gets the number of each node.
+    /// Builds three nodes with one IdP. `change` receives the number of each node.
     fn cluster_with(change: impl Fn(u64, &mut UpstreamState)) -> ClusterDiagnostics {
         let mut diagnostics = ClusterDiagnostics::default();
         diagnostics.status.node = "n1".to_owned();

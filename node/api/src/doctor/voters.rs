@@ -3,10 +3,10 @@
 use super::nodes::running_nodes;
 use super::{CheckOutcome, ClusterDiagnostics};
 
-/// A voter that waits for more seconds than this has not just started.
+/// A longer voting delay cannot be explained by a recent start.
 const MAX_STARTUP_DELAY_SECS: u64 = 70;
 
-/// Whether the list in force is the target of all nodes.
+/// Checks that the current voter list matches `factors.voters` on all nodes.
 pub(super) fn check_target(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let Some(voters) = &diagnostics.status.voters else {
         return CheckOutcome::Untested("the node does not report it".to_owned());
@@ -31,7 +31,7 @@ pub(super) fn check_target(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     )
 }
 
-/// Whether a majority of the voters can decide about one-time codes.
+/// Checks that a quorum of voters can decide on one-time codes.
 pub(super) fn check_quorum(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let Some(voters) = &diagnostics.voters else {
         return CheckOutcome::Untested("no user needs them".to_owned());
@@ -76,7 +76,7 @@ pub(super) fn check_quorum(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     )
 }
 
-/// Whether enough of the voters that run vote already.
+/// Checks that enough of the running voters have started to vote.
 fn check_voting_delay(
     diagnostics: &ClusterDiagnostics,
     voter_count: usize,

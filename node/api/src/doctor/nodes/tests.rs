@@ -1,4 +1,4 @@
-//! Each check with a good and a bad cluster.
+//! Runs each check against a healthy and a faulty cluster.
 
 use super::super::finding::expect_single_finding;
 use super::*;
@@ -16,7 +16,6 @@ fn member(node: &str, clock_offset: f64) -> MemberStatus {
     }
 }
 
-/// Three nodes that are as they should be.
 fn healthy_cluster() -> ClusterDiagnostics {
     let report = |node: &str| {
         let others = NODES.into_iter().filter(|other| *other != node);
@@ -51,7 +50,6 @@ fn report_mut<'a>(diagnostics: &'a mut ClusterDiagnostics, name: &str) -> &'a mu
     diagnostics.nodes.get_mut(name).unwrap()
 }
 
-/// `cas3` was killed.
 fn kill_cas3(diagnostics: &mut ClusterDiagnostics) {
     diagnostics.status.members[1].state = "dead".to_owned();
     diagnostics.nodes.remove("cas3");
@@ -81,7 +79,7 @@ fn reports_missing_link_from_either_end_unless_node_is_dead() {
     });
     let message = expect_single_finding(check_links(&one_way), "no-link");
     assert_eq!(message, "Both nodes run, but cas3 has no link to cas2.");
-    // The asked node takes for dead what another one reaches.
+    // The queried node considers cas3 dead, but cas2 still reaches it.
     let partitioned = cluster_with(|diagnostics| {
         diagnostics.status.members[1].state = "dead".to_owned();
         report_mut(diagnostics, "cas1").links.remove("cas3");
