@@ -1,7 +1,6 @@
-//! The only file of this crate that reads the clocks of the machine.
+//! Access to the system clocks. No other module of this crate reads them.
 //!
-//! Promises: intervals come from the monotonic clock, times for people from the wall clock. Does
-//! not: schedule or measure anything itself.
+//! Intervals use the monotonic clock, and timestamps in reports use the wall clock.
 
 #![expect(
     clippy::disallowed_methods,
@@ -15,22 +14,22 @@ pub fn monotonic() -> Instant {
     Instant::now()
 }
 
-/// Time that has passed since `moment`; zero when it is in the future.
+/// Returns the time since `start`, or zero if it is in the future.
 pub fn since(start: Instant) -> Duration {
     monotonic().saturating_duration_since(start)
 }
 
-/// Waits until `at`; returns at once when it has passed.
+/// Sleeps until `deadline`.
 pub async fn sleep_until(deadline: Instant) {
     tokio::time::sleep_until(deadline.into()).await;
 }
 
-/// Waits for `time`. Only for the pace of a poll or a load, never in place of a condition.
+/// Sleeps for `time`. Use this to pace a poll or a load, never instead of waiting for a condition.
 pub async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// As [`sleep`], for clean-up outside the async runtime, where no other task has to run.
+/// Like [`pause`], for cleanup outside the async runtime.
 pub fn sleep_blocking(time: Duration) {
     std::thread::park_timeout(time);
 }

@@ -1,7 +1,4 @@
-//! Reads the description of a running cluster (`cluster.json`), as `castor demo` writes it.
-//!
-//! Promises: every field that is used is checked, and an error names the file and the field.
-//! Does not: start, stop or judge anything.
+//! Reads `cluster.json`, in which `castor demo` describes a running cluster.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,20 +7,19 @@ use anyhow::{Context, bail};
 use http::Uri;
 use serde::Deserialize;
 
-/// A running cluster behind its front door.
+/// A running cluster behind a reverse proxy.
 #[derive(Clone, Deserialize)]
 pub struct ClusterInfo {
-    /// URL of the front door, with the context path (`/cas`), without a slash at the end.
+    /// URL of the proxy, with the context path (`/cas`) and no trailing slash.
     #[serde(rename = "front")]
     pub proxy_url: String,
-    /// A user who may sign in.
+    /// The test user.
     pub username: String,
-    /// That user's password.
     pub password: String,
-    /// The user name that applications must get; `username` when absent.
+    /// The user name that validations must return. Defaults to `username`.
     #[serde(default)]
     pub principal: Option<String>,
-    /// PEM file of the certificate authority behind the HTTPS URLs.
+    /// PEM file of the CA for the HTTPS URLs.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
     /// The nodes, in the order of their names.
@@ -40,10 +36,10 @@ pub struct NodeInfo {
     /// URL of its operations listener (`/ready`, `/metrics`); empty for a server that has none.
     #[serde(default)]
     pub ops_url: String,
-    /// Process id; 0, null or absent when it does not run.
+    /// Process id, or 0 if the node is not running.
     #[serde(default, deserialize_with = "zero_for_null")]
     pub pid: u32,
-    /// Configuration file to start the node again with.
+    /// Configuration file, needed to restart the node.
     #[serde(default)]
     pub config: Option<PathBuf>,
 }
@@ -63,10 +59,10 @@ impl fmt::Debug for ClusterInfo {
 }
 
 impl ClusterInfo {
-    /// Reads and checks `file`.
+    /// Reads and validates `file`.
     ///
     /// # Errors
-    /// When the file cannot be read, is not JSON of this shape, or names a URL that cannot be used.
+    /// Fails if the file is unreadable or invalid. The error names the file and the field.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(file).with_context(|| {
             format!(
@@ -82,10 +78,10 @@ impl ClusterInfo {
         Ok(cluster)
     }
 
-    /// A server of which only the URL is known.
+    /// Describes a server whose nodes are unknown.
     ///
     /// # Errors
-    /// When `url` cannot be used.
+    /// Fails if `url` is invalid.
     pub fn from_url(url: &str) -> anyhow::Result<Self> {
         let mut proxy_url = url.to_owned();
         normalize_url("url", &mut proxy_url)?;
@@ -99,7 +95,7 @@ impl ClusterInfo {
         })
     }
 
-    /// The user name that applications must get.
+    /// Returns the user name that validations must return.
     pub fn principal(&self) -> &str {
         self.principal.as_deref().unwrap_or(&self.username)
     }
@@ -118,10 +114,10 @@ impl ClusterInfo {
         Ok(())
     }
 
-    /// The node at `index`, counted round robin.
+    /// Returns the node at `index`, wrapping around.
     ///
     /// # Panics
-    /// Never for a cluster that was read: `check` refuses one without nodes. One from [`ClusterInfo::from_url`] has none.
+    /// Panics if there are no nodes, which happens only with [`ClusterInfo::from_url`].
     pub fn node(&self, index: usize) -> &NodeInfo {
         &self.nodes[index % self.nodes.len()]
     }

@@ -1,11 +1,10 @@
-//! Runs many equal tasks at the same time, up to a limit.
-//!
-//! Promises: the first error ends all running tasks. Does not: keep an order.
+//! Runs tasks with bounded concurrency.
 
 use anyhow::Context;
 use tokio::task::JoinSet;
 
-/// Does `work` for each of `items`, at most this many at a time; returns the results in any order.
+/// Runs `work` on each item, at most `limit` at a time, and returns the results in completion
+/// order. The first error aborts the remaining tasks.
 pub(crate) async fn try_map<I, T, F>(
     limit: usize,
     items: impl IntoIterator<Item = I>,

@@ -1,7 +1,4 @@
-//! The circumstances of a run, for its report: machine, commit, command, time, seed.
-//!
-//! Promises: a value that cannot be found out is "unknown", never an error. Does not: name users,
-//! passwords or other hosts.
+//! Describes the machine, commit, command line, time and seed of a run for its report.
 
 use std::process::Command;
 
@@ -9,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock;
 
-/// What a reader needs to judge or repeat a run.
+/// The information needed to assess or repeat a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RunEnvironment {
@@ -35,7 +32,7 @@ pub struct RunEnvironment {
 }
 
 impl RunEnvironment {
-    /// Collects the values.
+    /// Inspects the system. Values that cannot be determined are reported as unknown.
     pub fn detect(seed: u64) -> Self {
         let cpuinfo = read_or_unknown("/proc/cpuinfo");
         let kernel = read_or_unknown("/proc/sys/kernel/osrelease");
@@ -61,7 +58,7 @@ impl RunEnvironment {
     }
 }
 
-/// The command as a person would type it, without the program's folder.
+/// Formats the command line with secrets masked and without the program's directory.
 fn format_command_line(arguments: impl Iterator<Item = String>) -> String {
     let mut words: Vec<String> = Vec::new();
     for argument in arguments {

@@ -1,7 +1,4 @@
-//! Shared by all commands: the cluster, a client, signed-in people, and services to visit.
-//!
-//! Promises: a run starts only when the front door and every node answer.
-//! Does not: produce load.
+//! The test harness that all commands share: the cluster, an HTTP client and the services to visit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,39 +14,33 @@ use crate::progress::ProgressReporter;
 use crate::stop::StopSignal;
 use crate::virtual_user::{self, LoginResponse, VirtualUser};
 
-/// Sign-ins at the same moment while a run prepares. Password hashing is slow on purpose; more
-/// would only queue in the server.
+/// Password hashing is deliberately slow, so more concurrent logins would only queue in the server.
 const SETUP_LOGIN_CONCURRENCY: usize = 8;
 
-/// Applications whose login form is checked before a run.
 const MAX_PREFLIGHT_SERVICES: usize = 100;
 
-/// Everything that a command needs; cheap to clone.
+/// Access to the cluster under test. Cheap to clone.
 #[derive(Clone)]
 pub struct Harness {
-    /// The cluster under test.
     pub cluster: Arc<ClusterInfo>,
-    /// The shared client.
     pub client: HttpClient,
-    /// The recorder for calls.
     pub history: HistoryHandle,
-    /// What ends a run early.
     pub stop: StopSignal,
     /// Pattern of service URLs; `{n}` becomes the number of the service.
     service_pattern: Arc<str>,
     service_count: usize,
 }
 
-/// The cluster does not answer correctly before the run.
+/// The cluster failed a check before the run.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster is not healthy: {0}")]
 pub struct UnhealthyError(pub String);
 
 impl Harness {
-    /// A cluster with this time limit for each request.
+    /// Creates a harness with the given request timeout.
     ///
     /// # Errors
-    /// When the authority it names cannot be used.
+    /// Fails if the cluster's CA file is invalid.
     pub fn new(
         cluster: ClusterInfo,
         timeout: Duration,
@@ -67,7 +58,7 @@ impl Harness {
         })
     }
 
-    /// The same with another front door.
+    /// Returns a copy that uses another proxy.
     pub fn with_proxy(&self, proxy_url: String) -> Self {
         let cluster = ClusterInfo {
             proxy_url,
@@ -79,7 +70,7 @@ impl Harness {
         }
     }
 
-    /// The same with another user.
+    /// Returns a copy that logs in as another user.
     pub fn with_user(&self, username: String, password: &str) -> Self {
         let cluster = ClusterInfo {
             username,
@@ -100,11 +91,11 @@ impl Harness {
             .replace("{n}", &(index % services + 1).to_string())
     }
 
-    /// Checks that every node with an operations listener is ready, and that the front door shows a login form that is sent to
-    /// itself.
+    /// Checks that all nodes with an operations listener are ready and that the proxy serves the
+    /// login form.
     ///
     /// # Errors
-    /// [`UnhealthyError`] with what is wrong.
+    /// [`UnhealthyError`], with the reason.
     pub async fn preflight(&self) -> anyhow::Result<()> {
         let nodes = self.cluster.nodes.iter();
         for node in nodes.filter(|node| !node.ops_url.is_empty()) {
@@ -127,11 +118,11 @@ impl Harness {
             .await
     }
 
-    /// Checks that the front door shows a login form that is sent to itself, with and without one of the first `services`
-    /// applications.
+    /// Checks that the proxy serves a login form that posts to its own origin, and a form for each
+    /// of the first `services` services.
     ///
     /// # Errors
-    /// [`UnhealthyError`] with what is wrong.
+    /// [`UnhealthyError`], with the reason.
     pub async fn check_login_forms(
         &self,
         client: &HttpClient,
@@ -166,10 +157,10 @@ impl Harness {
         Ok(())
     }
 
-    /// Signs `count` people in through the front door.
+    /// Logs in `count` virtual users through the proxy.
     ///
     /// # Errors
-    /// When a sign-in is not acknowledged: the run would then measure nothing.
+    /// Fails if any login fails, because the run would be meaningless.
     pub async fn create_sessions(&self, count: usize) -> anyhow::Result<Vec<VirtualUser>> {
         let progress = Arc::new(ProgressReporter::new("logging in", count as u64));
         let users = concurrent::try_map(SETUP_LOGIN_CONCURRENCY, 0..count, |_| {
@@ -201,7 +192,7 @@ impl Harness {
         }
     }
 
-    /// One attempt to sign `person` in through the front door.
+    /// Makes one login attempt through the proxy.
     pub async fn try_login(&self, user: &mut VirtualUser) -> LoginResponse {
         let cluster = &self.cluster;
         user.login(&cluster.proxy_url, &cluster.username, &cluster.password)

@@ -1,8 +1,7 @@
-//! Latencies from a microsecond to a minute, with three digits of precision.
+//! Latency histograms from one microsecond to one minute, with three significant digits.
 //!
-//! Promises: recording never fails; longer times count as a minute; a percentile of too few answers is
-//! not a number ([`min_samples`]). Does not: correct for coordinated omission afterwards; open-loop runs
-//! measure from the moment a request was due ([`crate::schedule`]).
+//! Longer times are clamped. There is no correction for coordinated omission, because open-loop
+//! runs already measure from the scheduled start (see [`crate::schedule`]).
 
 use std::time::Duration;
 
@@ -19,8 +18,8 @@ const CURVE_PERCENTILES: [f64; 12] = [
     50.0, 75.0, 90.0, 95.0, 97.5, 99.0, 99.5, 99.75, 99.9, 99.95, 99.99, 100.0,
 ];
 
-/// The number of answers that a percentile needs, so that at least one is beyond it. With fewer, it
-/// would only be the slowest answer.
+/// Returns the number of samples needed for one to lie above `percentile`. With fewer, the
+/// percentile would just be the maximum.
 pub fn min_samples(percentile: f64) -> u64 {
     if percentile >= 100.0 {
         return 1;
@@ -28,7 +27,6 @@ pub fn min_samples(percentile: f64) -> u64 {
     as_u64((100.0 / (100.0 - percentile)).round().max(1.0))
 }
 
-/// The percentiles that people see.
 const SUMMARY_PERCENTILES: [f64; 5] = [50.0, 90.0, 99.0, 99.9, 100.0];
 
 /// Latencies of one kind of request.
@@ -42,7 +40,6 @@ impl Default for LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    /// None yet.
     #[expect(
         clippy::expect_used,
         reason = "constant bounds that the library accepts"
@@ -51,7 +48,6 @@ impl LatencyHistogram {
         Self(Histogram::new_with_bounds(1, MAX_MICROS, 3).expect("valid bounds"))
     }
 
-    /// Adds one.
     pub fn record(&mut self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(MAX_MICROS);
         self.0.saturating_record(micros);
@@ -69,18 +65,16 @@ impl LatencyHistogram {
         let _ = self.0.add(&other.0);
     }
 
-    /// Forgets all.
     pub fn clear(&mut self) {
         self.0.reset();
     }
 
-    /// How many.
     pub fn count(&self) -> u64 {
         self.0.len()
     }
 
-    /// The time, in milliseconds, within which this percentage was answered; 100 for the slowest answer.
-    /// With fewer answers than [`min_samples`] requires, the result is not a number.
+    /// Returns a percentile, where 100 is the maximum. Returns NaN with fewer samples than
+    /// [`min_samples`] requires.
     pub fn percentile_ms(&self, percentile: f64) -> f64 {
         if self.0.len() < min_samples(percentile) {
             return f64::NAN;
@@ -91,7 +85,7 @@ impl LatencyHistogram {
         millis(self.0.value_at_quantile(percentile / 100.0))
     }
 
-    /// Percentiles and milliseconds for a plot, the slowest as 100.
+    /// Returns pairs of percentile and milliseconds for a plot.
     pub fn curve(&self) -> Vec<(f64, f64)> {
         let curve =
             CURVE_PERCENTILES.map(|percentile| (percentile, self.percentile_ms(percentile)));
@@ -100,7 +94,7 @@ impl LatencyHistogram {
     }
 }
 
-/// The percentiles in milliseconds; those with too few answers are not a number, in JSON null.
+/// Percentiles with too few samples are NaN, which becomes `null` in JSON.
 impl Serialize for LatencyHistogram {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mean = match self.0.is_empty() {

@@ -14,7 +14,7 @@ use crate::cas::validation::ValidationResponse;
 use crate::clock;
 use crate::http::HttpResponse;
 
-/// The time that a cluster has to notice a cut.
+/// The time that a cluster has to detect a partition.
 pub const DETECTION_PERIOD: Duration = Duration::from_secs(8);
 
 /// The kind of login that a request belongs to.
@@ -52,16 +52,16 @@ pub enum LoginStep {
     Refresh,
 }
 
-/// What came back for a request.
+/// A classification of the response to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplyKind {
-    /// A node answered with this status.
+    /// A node returned this status.
     Status(u16),
-    /// nginx answered with this status, because its connection to the node broke or timed out.
+    /// nginx returned this status because its connection to the node broke or timed out.
     ProxyError(u16),
-    /// A validation was answered with something else than the user.
+    /// A validation returned no user.
     Refusal,
-    /// No answer came.
+    /// No response arrived.
     Missing,
 }
 
@@ -72,20 +72,20 @@ pub struct HttpExchange {
     pub sent: Instant,
     /// Whether it was a POST.
     pub is_post: bool,
-    /// The reply.
     pub reply: ReplyKind,
 }
 
 /// What a request meant for the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UserEffect {
-    /// The service has the user: the login is complete.
+    /// The login completed at the service.
     Served,
     /// The response removed the session cookie.
     LostCookie,
     /// A user with a session got the login form.
     LoginAgain,
-    /// An authorization code gave tokens a second time. The history has the same for service tickets.
+    /// An authorization code yielded tokens twice. For service tickets, the history checker detects
+    /// this.
     AcceptedTwice,
     /// The request failed.
     Failed(LoginStep),
@@ -94,13 +94,10 @@ pub enum UserEffect {
 /// One effect, with its request.
 #[derive(Debug, Clone, Copy)]
 pub struct ImpactEvent {
-    /// The kind of login.
     pub protocol: LoginProtocol,
-    /// The request.
     pub exchange: HttpExchange,
-    /// What it meant.
     pub effect: UserEffect,
-    /// When that was known.
+    /// When the effect was observed.
     pub ended: Instant,
 }
 
@@ -131,7 +128,7 @@ pub struct ImpactCounts {
 }
 
 impl ReplyKind {
-    /// Classifies an answer that came through nginx.
+    /// Classifies a response that came through nginx.
     pub fn from_response(response: &HttpResponse) -> Self {
         let content_type = response.headers.get(header::CONTENT_TYPE);
         let is_text = content_type.is_some_and(|value| value == "text/plain");
@@ -143,7 +140,6 @@ impl ReplyKind {
         }
     }
 
-    /// Classifies the answer to a validation.
     pub fn from_validation(response: &ValidationResponse) -> Self {
         match response {
             ValidationResponse::Success { .. } => Self::Status(200),
@@ -155,7 +151,7 @@ impl ReplyKind {
 }
 
 impl HttpExchange {
-    /// A request that is sent now.
+    /// Starts an exchange at the current time.
     pub fn begin(is_post: bool) -> Self {
         Self {
             sent: clock::monotonic(),
@@ -166,7 +162,7 @@ impl HttpExchange {
 }
 
 impl ImpactEvent {
-    /// An effect that is known now.
+    /// Creates an event that ends at the current time.
     pub fn new(protocol: LoginProtocol, exchange: HttpExchange, effect: UserEffect) -> Self {
         Self {
             protocol,
@@ -176,7 +172,7 @@ impl ImpactEvent {
         }
     }
 
-    /// Whether the request was sent before the first seconds of a fault were over.
+    /// Whether the request was sent before the end of the fault's detection period.
     pub fn is_in_detection_period(&self, fault_start: Instant) -> bool {
         self.exchange.sent < fault_start + DETECTION_PERIOD
     }

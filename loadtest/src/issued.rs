@@ -1,7 +1,6 @@
-//! Remembers issued tickets, to notice one that is issued twice.
+//! Detects tickets that are issued twice.
 //!
-//! Promises: limited memory: only the last [`MAX_TRACKED_TICKETS`] tickets are known, as hashes. Does not:
-//! keep a ticket.
+//! Only hashes of the last [`MAX_TRACKED_TICKETS`] tickets are kept.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -9,10 +8,9 @@ use std::sync::{Arc, Mutex};
 
 use crate::lock::lock;
 
-/// Tickets remembered.
 pub const MAX_TRACKED_TICKETS: usize = 1_000_000;
 
-/// The last tickets.
+/// A bounded set of the most recent tickets.
 pub struct RecentTickets {
     hasher: RandomState,
     hashes: HashSet<u64>,
@@ -27,7 +25,6 @@ impl Default for RecentTickets {
 }
 
 impl RecentTickets {
-    /// The last `most` tickets.
     pub fn with_capacity(capacity: usize) -> Self {
         Self {
             hasher: RandomState::new(),
@@ -37,7 +34,7 @@ impl RecentTickets {
         }
     }
 
-    /// False when this ticket is among the last ones.
+    /// Adds a ticket. Returns false if it was already present.
     pub fn insert(&mut self, ticket: &str) -> bool {
         let hash = self.hasher.hash_one(ticket);
         if !self.hashes.insert(hash) {
@@ -53,12 +50,12 @@ impl RecentTickets {
     }
 }
 
-/// The same, shared by workers.
+/// A set of recent tickets that workers share.
 #[derive(Clone, Default)]
 pub struct IssuedTickets(Arc<Mutex<RecentTickets>>);
 
 impl IssuedTickets {
-    /// False when this ticket is among the last ones.
+    /// Adds a ticket. Returns false if it was already present.
     pub fn insert(&self, ticket: &str) -> bool {
         lock(&self.0).insert(ticket)
     }

@@ -1,16 +1,21 @@
-//! Produces load and faults for a CAS cluster and judges its answers, using only HTTP and signals.
+//! Load generator and fault injector for CAS clusters.
 //!
-//! The rooms: [`cluster`] (what runs where), [`server`] (which one is asked), [`http`] (client), [`cas`] (what a server says),
-//! [`virtual_user`] (who asks), [`verify`] (right or which mistake), [`mod@bench`] (measurements on a healthy
-//! cluster), [`faults`] (the same while processes die), [`history`] (what was asked and answered),
-//! [`check`] (whether a history keeps the promises), [`site`] (hosts, switch, nodes and nginx of its
-//! own), [`nemesis`] (what is done to a site), `logins` (OIDC, SAML and MFA), [`impact`] (what users notice of a fault),
-//! [`run`] (the record of a run), [`report`] (what
-//! it looks like), [`swarm`] (a population of users), [`trials`] (published load tests with it),
-//! [`side_by_side`] (two servers before a switch), [`ownership`] (who may be loaded), [`cli`] (arguments).
+//! It shares no code with the server, so the same bug cannot hide on both sides. It uses only HTTP,
+//! signals and `cluster.json`, and verifies every response.
 //!
-//! Promises: shares no code with the server, so that no mistake can hide on both sides. Does not:
-//! need anything from the server except its pages, its answers and `cluster.json`.
+//! - Targets: [`cluster`] and [`server`] describe them, and [`ownership`] guards against loading a
+//!   server by accident.
+//! - Client: [`http`], the parsers in [`cas`], the virtual user in [`virtual_user`], and the
+//!   response checks in [`verify`].
+//! - Workloads: [`mod@bench`] for benchmarks, [`swarm`] for a user population, [`trials`] for
+//!   published load tests, and `logins` for OIDC, SAML and MFA. [`side_by_side`] compares two
+//!   servers before a migration.
+//! - Faults: [`faults`] kills processes of a running cluster. [`nemesis`] injects faults into a
+//!   [`site`], which has its own hosts, switch, nodes and nginx. [`impact`] measures the effect on
+//!   users.
+//! - Correctness: [`history`] records requests and responses, and [`check`] verifies the record.
+//! - Output: [`run`] stores results, and [`report`] renders them.
+//! - Commands: [`cli`].
 
 pub mod bench;
 pub mod cas;

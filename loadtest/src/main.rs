@@ -4,8 +4,7 @@ use std::process::ExitCode;
 
 use castor_loadtest::cli;
 
-// The bare server of `bench ceiling` uses the same allocator as the server that it is compared
-// with.
+// The baseline server of `bench ceiling` must use the same allocator as Castor.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

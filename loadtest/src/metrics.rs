@@ -1,9 +1,7 @@
-//! Reads numbers from a Prometheus page.
-//!
-//! Promises: leaves out values that are not numbers. Does not: know what a metric means.
+//! Extracts values from Prometheus text output.
 
-/// The values of the lines that begin with `name`, including labels or a space, and contain
-/// `label`.
+/// Returns the numeric values of the lines that start with `name` and contain `label`. `name`
+/// should include the following brace or space.
 pub(crate) fn values(page: &str, name: &str, label: &str) -> impl Iterator<Item = f64> {
     let lines = page.lines();
     let matching = lines.filter(move |line| line.starts_with(name) && line.contains(label));

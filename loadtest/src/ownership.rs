@@ -1,17 +1,14 @@
-//! Protects other people's servers from load and faults.
-//!
-//! Promises: no request goes to another machine unless its owner has confirmed it. Does not: check the
-//! confirmation.
+//! Prevents accidental load on remote servers by requiring `--i-own-this-target`.
 
 use std::net::ToSocketAddrs as _;
 
 use anyhow::{Context as _, bail};
 use http::Uri;
 
-/// Refuses a target on another machine unless `mine` is true. Looks up a name at most once.
+/// Accepts a loopback target, or any target if ownership was `confirmed`.
 ///
 /// # Errors
-/// When the host of `url` has an address beyond loopback, or none at all.
+/// Fails if the host cannot be resolved or has an address outside loopback.
 pub fn check_target_allowed(url: &str, confirmed: bool) -> anyhow::Result<()> {
     let parsed: Uri = url
         .parse()

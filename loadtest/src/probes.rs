@@ -1,8 +1,8 @@
-//! People and applications that try what must not work: a used ticket again, a ticket for another
-//! service, an expired ticket, one that was never issued, a cookie after signing out.
+//! Sends requests that must fail.
 //!
-//! Promises: open loop at a fixed rate, at the front door and directly at the nodes; at most
-//! [`MAX_EXPIRING_TICKETS`] attempts wait for their time. Does not: judge; the history does.
+//! The probes use tickets that are used, expired, forged or meant for another service, and cookies
+//! after a logout. They run at a fixed rate against the proxy and the nodes. The history checker
+//! evaluates the responses.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -18,21 +18,20 @@ use crate::rng::SplitMix64;
 use crate::schedule::RequestSchedule;
 use crate::virtual_user::{LoginResponse, LogoutResponse, VirtualUser, validate};
 
-/// Attempts that may wait for their time.
+/// The maximum number of tickets that are held until they expire.
 const MAX_EXPIRING_TICKETS: usize = 4096;
-/// Used tickets and signed-out people that are kept for further attempts.
+/// How many used tickets and logged-out users are kept for replays.
 const MAX_RETAINED: usize = 256;
-/// Enough to keep the rate while some nodes do not answer.
+/// Enough to keep the rate while some nodes are unresponsive.
 const WORKERS: usize = 32;
 
-/// The settings of the attempts.
+/// The settings of the probes.
 #[derive(Debug, Clone, Copy)]
 pub struct ProbePlan {
     /// Attempts per second.
     pub per_second: f64,
     /// Time after which a ticket has certainly expired.
     pub expired_after: Duration,
-    /// Seed of choices.
     pub seed: u64,
 }
 
@@ -106,7 +105,7 @@ impl NegativeProbes {
 }
 
 impl ProbeContext {
-    /// The front door or one of the nodes.
+    /// Returns the URL of the proxy or of a node.
     fn random_endpoint(&self) -> String {
         let count = u64::try_from(self.harness.cluster.nodes.len()).unwrap_or(1);
         let position = lock(&self.state).rng.next_u64() % (count + 1);
@@ -165,7 +164,6 @@ impl ProbeContext {
         }
     }
 
-    /// Tickets that have expired by now.
     async fn validate_expired(&self) {
         let now = clock::monotonic();
         let due = {
@@ -182,7 +180,7 @@ impl ProbeContext {
         }
     }
 
-    /// A ticket that was used long ago, and a person who signed out long ago.
+    /// Replays a random used ticket and a random logged-out cookie.
     async fn replay_old_credentials(&self) {
         let (ticket, user) = {
             let mut state = lock(&self.state);
@@ -245,7 +243,8 @@ impl ProbeContext {
         id.char_indices().map(change).collect()
     }
 
-    /// Signs out and asks at once at every URL; and again later, through [`ProbeContext::replay_old_credentials`].
+    /// Logs out and immediately tries the cookie at every node.
+    /// [`ProbeContext::replay_old_credentials`] tries it again later.
     async fn probe_logout(&self, mut user: VirtualUser, index: u64) {
         let endpoint = self.random_endpoint();
         if !matches!(user.logout(&endpoint).await, LogoutResponse::Success) {

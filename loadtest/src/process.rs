@@ -1,20 +1,17 @@
-//! CPU time and memory of a process on this machine, from /proc.
-//!
-//! Promises: returns nothing for a process that is gone, or a file with another format. Does not: see
-//! threads that ended before.
+//! Reads the CPU time and memory of a local process from `/proc`.
 
 use crate::run::build::as_f64;
 
-/// Processor time and memory of a process.
+/// The resource usage of a process.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ProcessUsage {
-    /// Processor seconds since it started.
+    /// CPU seconds since the process started.
     pub cpu_s: f64,
     /// Resident bytes.
     pub resident: f64,
 }
 
-/// The values of the process with this id; no process has the id 0.
+/// Returns `None` if the process does not exist or its `stat` file cannot be parsed.
 pub fn read_usage(pid: u32) -> Option<ProcessUsage> {
     if pid == 0 {
         return None;
@@ -28,7 +25,7 @@ pub fn read_usage(pid: u32) -> Option<ProcessUsage> {
     })
 }
 
-/// `utime` and `stime` of proc(5) together, and `rss`: fields 14, 15 and 24. The name in brackets may
+/// Returns `utime + stime` and `rss`: fields 14, 15 and 24 in proc(5). The name in parentheses may
 /// contain any character.
 fn parse_stat(stat: &str) -> Option<[u64; 2]> {
     let (_, fields) = stat.rsplit_once(')')?;

@@ -1,8 +1,7 @@
-//! Shows the progress of a run: a bar on a terminal, elsewhere a plain line every few seconds; with
-//! the rate, the wrong answers and the time left.
+//! Shows the rate, failures and remaining time of a run on standard error.
 //!
-//! Promises: writes only to standard error, so that standard output has only the result. Does not:
-//! slow a run down; a step costs an atomic addition and a look at the clock.
+//! A terminal gets a progress bar, and anything else a line every few seconds. A step costs only an
+//! atomic addition and a clock read.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
@@ -31,26 +30,23 @@ pub struct ProgressReporter {
     last_update: Mutex<LastUpdate>,
 }
 
-/// The end of a phase.
 #[derive(Debug, Clone, Copy)]
 enum PhaseLength {
     Steps(u64),
     Time(Duration),
 }
 
-/// The contents of the last line.
 struct LastUpdate {
     at: Instant,
     done: u64,
 }
 
-/// What a line is made of.
 struct ProgressSnapshot {
     length: PhaseLength,
     elapsed: Duration,
     done: u64,
     failures: u64,
-    /// Steps a second since the last line.
+    /// Steps per second since the last update.
     rate: f64,
 }
 
@@ -99,12 +95,11 @@ impl ProgressReporter {
         self.done.fetch_add(steps, Ordering::Relaxed);
     }
 
-    /// Adds `wrong` wrong answers.
     pub fn add_failures(&self, failures: u64) {
         self.failures.fetch_add(failures, Ordering::Relaxed);
     }
 
-    /// Shows the progress when it is due. For runs in which there may be no step for a long time.
+    /// Updates the display if an update is due. Call this periodically if steps may be rare.
     pub fn refresh(&self) {
         // Another thread has the lock and writes the line.
         let Ok(mut last_update) = self.last_update.try_lock() else {
@@ -223,7 +218,7 @@ fn format_duration(seconds: u64) -> String {
     }
 }
 
-/// A plain line on standard error.
+/// Prints a line to standard error.
 pub fn print_status(line: &str) {
     // A closed terminal must not end a run.
     let _ = writeln!(std::io::stderr(), "{line}");

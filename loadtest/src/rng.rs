@@ -1,19 +1,17 @@
-//! Small deterministic random numbers (SplitMix64), so that a run can be repeated from its seed.
+//! A small deterministic random number generator, so that a run can be repeated from its seed on
+//! any machine.
 //!
-//! Promises: the same seed gives the same sequence on every machine. Does not: make secrets; these
-//! numbers can be guessed.
+//! It is not suitable for secrets.
 
 /// A sequence of random numbers, fixed by its seed.
 #[derive(Debug, Clone)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// Starts the sequence of `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -22,18 +20,18 @@ impl SplitMix64 {
         z ^ (z >> 31)
     }
 
-    /// Uniform from 0 to below 1.
+    /// Returns a uniform value in `[0, 1)`.
     #[expect(clippy::cast_precision_loss, reason = "53 bits fit exactly")]
     pub fn next_f64(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// Uniform from `low` to below `high`.
+    /// Returns a uniform value in `[low, high)`.
     pub fn between(&mut self, low: f64, high: f64) -> f64 {
         low + (high - low) * self.next_f64()
     }
 
-    /// Uniform from 0 to below `count`; 0 when that is 0.
+    /// Returns a uniform value in `0..count`, or 0 if `count` is 0.
     pub fn below(&mut self, count: usize) -> usize {
         let wide = u128::from(self.next_u64()) * count as u128;
         usize::try_from(wide >> 64).unwrap_or(0)

@@ -1,9 +1,8 @@
-//! Decides when each request of a load is due.
+//! Schedules the requests of a load.
 //!
-//! Promises: open loop: request `n` is due at start + n / rate, whether or not earlier ones were
-//! answered; its latency counts from that moment, so that a slow server does not look fast because
-//! requests were not sent. Closed loop (no rate): a request is due when its worker is free. Does
-//! not: send anything.
+//! In an open loop, request `n` is due at `start + n / rate` regardless of earlier responses. Its
+//! latency is measured from that time, which avoids coordinated omission. In a closed loop, a
+//! request is due as soon as a worker is free.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,7 +11,7 @@ use crate::clock;
 use crate::run::build::as_f64;
 use crate::stop::StopSignal;
 
-/// A shared schedule; workers take turns from it.
+/// A schedule that all workers of a load share.
 #[derive(Debug)]
 pub struct RequestSchedule {
     start: Instant,
@@ -20,7 +19,7 @@ pub struct RequestSchedule {
     limit: u64,
     next: AtomicU64,
     stopped: StopSignal,
-    /// The end of the whole run.
+    /// The stop signal of the whole run.
     run_stop: StopSignal,
 }
 
@@ -29,12 +28,12 @@ pub struct RequestSchedule {
 pub struct ScheduleSlot {
     /// Number of the request, from 0.
     pub index: u64,
-    /// Moment from which its latency counts.
+    /// The scheduled start, from which latency is measured.
     pub due: Instant,
 }
 
 impl RequestSchedule {
-    /// `limit` requests: `per_second` of them each second, or as many as the workers can send.
+    /// Schedules `limit` requests at a fixed rate, or in a closed loop if `per_second` is `None`.
     pub fn new(limit: u64, per_second: Option<f64>) -> Self {
         Self {
             start: clock::monotonic(),
@@ -46,7 +45,7 @@ impl RequestSchedule {
         }
     }
 
-    /// Also ends with the run.
+    /// Makes the schedule also end when `run_stop` is set.
     pub fn with_stop(mut self, run_stop: &StopSignal) -> Self {
         self.run_stop = run_stop.clone();
         self

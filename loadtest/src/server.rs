@@ -1,8 +1,6 @@
-//! Finds the server to test, by its URL or by the description of a running cluster, and the accounts
-//! that sign in there.
+//! Determines the server under test and its accounts from the command line.
 //!
-//! Promises: only files that were named are needed; the URL of the front door was checked ([`check_target_allowed`]).
-//! Does not: send requests to the server.
+//! The server is given as a URL or a cluster file. All its URLs must pass [`check_target_allowed`].
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +11,7 @@ use crate::cluster::ClusterInfo;
 use crate::ownership::check_target_allowed;
 use crate::swarm::accounts::{self, TestAccount};
 
-/// Files with the system's certificate authorities, in the order in which they are looked for.
+/// Locations of the system's CA bundle, in search order.
 const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -37,20 +35,20 @@ pub struct ServerArgs {
 /// The arguments that describe a server.
 #[derive(Debug, Clone, Default)]
 pub struct ServerSelection {
-    /// Arguments that have priority over the description of a cluster.
+    /// These take precedence over the cluster file.
     pub overrides: ServerArgs,
-    /// Description of a running cluster: front door, authority, nodes and their processes.
+    /// Path of the cluster file.
     pub cluster: Option<PathBuf>,
-    /// Whether the person who runs the test owns a target on another machine.
+    /// Set by `--i-own-this-target`.
     pub ownership_confirmed: bool,
 }
 
 impl ServerSelection {
-    /// The server as a cluster, with at least one account that signs in there.
+    /// Returns the server and at least one account.
     ///
     /// # Errors
-    /// When a file cannot be used, there is no account, or the server is on another machine and the owner has
-    /// not confirmed it.
+    /// Fails if a file is invalid, there is no account, or the server is remote and ownership was
+    /// not confirmed.
     pub fn resolve(&self) -> anyhow::Result<(ClusterInfo, Vec<TestAccount>)> {
         let mut cluster = match (&self.cluster, &self.overrides.url) {
             (Some(file), _) => ClusterInfo::read(file)?,
@@ -83,10 +81,10 @@ impl ServerSelection {
         Ok((cluster, accounts))
     }
 
-    /// The server, with the first account as the one that signs in.
+    /// Returns the server with the first account as its test user.
     ///
     /// # Errors
-    /// As [`ServerSelection::resolve`].
+    /// See [`ServerSelection::resolve`].
     pub fn resolve_with_first_account(&self) -> anyhow::Result<ClusterInfo> {
         let (mut cluster, accounts) = self.resolve()?;
         let account = accounts

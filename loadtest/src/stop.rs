@@ -1,7 +1,6 @@
-//! Handles Ctrl-C: a run ends early but cleanly, and its record and report are still written.
+//! Handles Ctrl-C, so that an interrupted run still writes its record and report.
 //!
-//! Promises: the first SIGINT or SIGTERM sets the flag and prints a message; the second ends the
-//! program at once with code 130. Does not: stop anything itself; the run has to check the flag.
+//! The first SIGINT or SIGTERM sets a flag that the run must check. The second exits immediately.
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -68,7 +67,7 @@ impl StopSignal {
         let _ = changes.wait_for(|set| *set).await;
     }
 
-    /// The value for the record.
+    /// Returns the completion status for the run record.
     pub fn completion(&self) -> RunCompletion {
         if self.is_set() {
             RunCompletion::Interrupted

@@ -1,6 +1,7 @@
-//! Users with and without a TOTP app, and the codes that the apps show.
+//! Generates test users with and without TOTP, and computes their codes.
 //!
-//! Users are named `password0`, `code0`, `password1` and so on. Their passwords cost next to nothing to check.
+//! The users are named `password0`, `code0`, `password1` and so on. Their password hash is very
+//! cheap to verify.
 
 use aws_lc_rs::hmac;
 use serde_json::json;
@@ -9,14 +10,13 @@ use crate::clock;
 
 /// The password of every user.
 pub(crate) const PASSWORD: &str = "Mellon";
-/// The setting that demands a second factor of the users with an app.
+/// The setting that requires a second factor from the users with TOTP.
 pub(crate) const REQUIRE_MFA_SETTING: &str = "factors.demanded_of=kind=code";
-/// Seconds for which an app shows a code.
 pub(crate) const STEP_SECS: u64 = 30;
 /// The Argon2id hash of the password, with 8 KiB of memory and one pass.
 pub(crate) const PASSWORD_HASH: &str =
     "$argon2id$v=19$m=8,t=1,p=1$xYK/+vBgIG7f/+/olEv7Lw$fOBckHHb9RERGgdpb40kW5rLBVF/t/iCrvwezjIsT1U";
-/// The secret of every app, and the same in Base32.
+/// All authenticators share this secret.
 const SECRET: [u8; 20] = [0; 20];
 const SECRET_BASE32: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
@@ -32,7 +32,7 @@ pub(crate) fn users_file(count: u64) -> String {
         .collect()
 }
 
-/// The apps of `count` users, as Apereo CAS exports them.
+/// Returns the authenticators of `count` users in the export format of Apereo CAS.
 pub(crate) fn authenticators_file(count: u64) -> String {
     let authenticators = (0..count).map(|number| {
         json!({ "username": format!("code{number}"), "name": "app", "secretKey": SECRET_BASE32 })
@@ -40,12 +40,11 @@ pub(crate) fn authenticators_file(count: u64) -> String {
     json!(authenticators.collect::<Vec<_>>()).to_string()
 }
 
-/// The code that every app shows now.
 pub(crate) fn current_code() -> String {
     code_at(&SECRET, clock::epoch_seconds())
 }
 
-/// The code that an app shows at this moment (RFC 6238).
+/// Computes the code for a Unix time (RFC 6238).
 fn code_at(secret: &[u8], seconds: u64) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
     let tag = hmac::sign(&key, &(seconds / STEP_SECS).to_be_bytes());

@@ -1,7 +1,6 @@
-//! The judge: decides whether an answer is right, and otherwise which mistake it is.
+//! Verifies responses and counts failures by kind.
 //!
-//! Promises: right answers and mistakes add up to all answers; a limited number of examples is kept,
-//! with masked tickets. Does not: decide which mistakes a run forgives; the commands do.
+//! A few examples are kept, with masked tickets. Each command decides which failures it tolerates.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -12,16 +11,15 @@ use crate::cas::validation::{Attributes, ValidationResponse};
 use crate::cas::{TicketResponse, mask};
 use crate::virtual_user::{LoginResponse, LogoutResponse};
 
-/// Examples kept of each run.
 const MAX_EXAMPLES: usize = 12;
 
-/// The possible mistakes of an answer.
+/// The ways in which a request can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureKind {
-    /// A ticket was validated for another person.
+    /// A validation returned the wrong user.
     WrongUser,
-    /// A ticket was validated with other attributes than the account has, or than before.
+    /// A validation returned attributes that differ from the account's or from earlier ones.
     WrongAttributes,
     /// A ticket was validated more than once.
     ValidatedTwice,
@@ -33,27 +31,26 @@ pub enum FailureKind {
     Refused,
     /// An acknowledged session got the login form.
     SessionLost,
-    /// The right password was refused.
+    /// The correct password was refused.
     PasswordRefused,
     /// A wrong password was accepted.
     PasswordAccepted,
-    /// An answer that no CAS client understands.
+    /// A response that no CAS client would understand.
     Malformed,
     /// 5xx.
     Unavailable,
-    /// No answer: connection refused or broken, or too late.
+    /// The connection was refused, broke or timed out.
     #[serde(rename = "unanswered")]
     NoResponse,
 }
 
 impl FailureKind {
-    /// Whether the answer is false, rather than missing: after an error page or a broken connection
-    /// the client tries again, but a false answer misleads it.
+    /// Whether the response was incorrect rather than missing. A client retries after an error page
+    /// or a broken connection, but trusts an incorrect response.
     pub fn is_incorrect_response(self) -> bool {
         !matches!(self, Self::Unavailable | Self::NoResponse)
     }
 
-    /// Short name for people.
     pub fn label(self) -> &'static str {
         match self {
             Self::WrongUser => "wrong user",
@@ -72,26 +69,24 @@ impl FailureKind {
     }
 }
 
-/// Judged answers.
+/// Counts of correct and failed responses.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct ResponseTally {
-    /// Right answers.
     #[serde(rename = "right")]
     pub correct: u64,
-    /// Mistakes by kind. Programs read the output of `--json` by this name.
+    /// Failures by kind. Consumers of `--json` depend on the serialized name.
     #[serde(rename = "sins")]
     pub failures: BTreeMap<FailureKind, u64>,
-    /// Some of them in words.
+    /// Descriptions of the first few failures.
     pub examples: Vec<String>,
 }
 
 impl ResponseTally {
-    /// Counts a right answer.
     pub fn record_correct(&mut self) {
         self.correct += 1;
     }
 
-    /// Counts a mistake.
+    /// Counts a failure. `message` is called only if an example is kept.
     pub fn record_failure(&mut self, kind: FailureKind, message: impl FnOnce() -> String) {
         *self.failures.entry(kind).or_default() += 1;
         if self.examples.len() < MAX_EXAMPLES {
@@ -100,7 +95,6 @@ impl ResponseTally {
         }
     }
 
-    /// Adds the answers that another worker judged.
     pub fn merge(&mut self, other: Self) {
         self.correct += other.correct;
         for (kind, count) in other.failures {
@@ -111,17 +105,16 @@ impl ResponseTally {
             .extend(other.examples.into_iter().take(capacity));
     }
 
-    /// Mistakes of this kind.
+    /// Returns the number of failures of one kind.
     pub fn count(&self, kind: FailureKind) -> u64 {
         self.failures.get(&kind).copied().unwrap_or(0)
     }
 
-    /// All mistakes.
     pub fn failure_count(&self) -> u64 {
         self.failures.values().sum()
     }
 
-    /// Answers that were false, rather than missing.
+    /// Returns the number of responses that were incorrect rather than missing.
     pub fn incorrect_count(&self) -> u64 {
         self.failures
             .iter()
@@ -130,7 +123,7 @@ impl ResponseTally {
             .sum()
     }
 
-    /// `12 live ticket refused, 3 5xx`, or `none`.
+    /// Formats the failures, such as `12 live ticket refused, 3 5xx` or `none`.
     pub fn failure_summary(&self) -> String {
         if self.failures.is_empty() {
             return "none".to_owned();
@@ -144,8 +137,7 @@ impl ResponseTally {
     }
 }
 
-/// Judges the answer to a ticket request of a signed-in person; returns the ticket when it is
-/// right.
+/// Verifies the response to a ticket request with a valid session, and returns the ticket.
 pub fn ticket(tally: &mut ResponseTally, response: TicketResponse) -> Option<String> {
     let (kind, message) = match response {
         TicketResponse::Ticket(ticket) => {
@@ -167,7 +159,7 @@ pub fn ticket(tally: &mut ResponseTally, response: TicketResponse) -> Option<Str
     None
 }
 
-/// Judges the first validation of a valid ticket.
+/// Verifies the first validation of a valid ticket.
 pub fn validation(
     tally: &mut ResponseTally,
     response: &ValidationResponse,
@@ -191,19 +183,20 @@ pub fn validation(
     false
 }
 
-/// Attributes of a session or a ticket, and not of the user.
+/// These describe the session or ticket rather than the user.
 const AUTHENTICATION_ATTRIBUTES: [&str; 3] = [
     "authenticationDate",
     "isFromNewLogin",
     "longTermAuthenticationRequestTokenUsed",
 ];
 
-/// What applications learn about the one user of a run, taken from the first validation.
+/// The test user's attributes, taken from the first validation of the run.
 #[derive(Debug, Default)]
 pub struct ExpectedAttributes(OnceLock<Attributes>);
 
 impl ExpectedAttributes {
-    /// Whether a validation returns the same as the first one; counts a mistake when it does not.
+    /// Checks that the attributes match the first validation. If not, reclassifies the response as
+    /// a failure.
     pub fn verify(
         &self,
         tally: &mut ResponseTally,
@@ -232,7 +225,7 @@ impl ExpectedAttributes {
     }
 }
 
-/// Judges a further validation of a used ticket: it must be refused as `INVALID_TICKET`.
+/// Verifies that a used ticket is refused with `INVALID_TICKET`.
 pub fn replay(tally: &mut ResponseTally, response: &ValidationResponse, ticket: &str) {
     let message = || format!("{} again: {response}", mask(ticket));
     match response {
@@ -250,7 +243,7 @@ pub fn replay(tally: &mut ResponseTally, response: &ValidationResponse, ticket: 
     }
 }
 
-/// Judges a sign-in with the right password; true when it was acknowledged.
+/// Verifies a login with the correct password. Returns whether it succeeded.
 pub fn login(tally: &mut ResponseTally, response: LoginResponse) -> bool {
     let (kind, message) = match response {
         LoginResponse::Success => {
@@ -275,7 +268,7 @@ pub fn login(tally: &mut ResponseTally, response: LoginResponse) -> bool {
     false
 }
 
-/// Judges a sign-in with a wrong password; true when it was refused.
+/// Verifies a login with a wrong password. Returns whether it was refused.
 pub fn wrong_password(tally: &mut ResponseTally, response: LoginResponse) -> bool {
     match response {
         LoginResponse::WrongPassword => {
@@ -290,7 +283,7 @@ pub fn wrong_password(tally: &mut ResponseTally, response: LoginResponse) -> boo
     }
 }
 
-/// Judges a sign-out; true when it was acknowledged.
+/// Verifies a logout. Returns whether it succeeded.
 pub fn logout(tally: &mut ResponseTally, response: LogoutResponse) -> bool {
     let (kind, message) = match response {
         LogoutResponse::Success => {
@@ -308,8 +301,8 @@ pub fn logout(tally: &mut ResponseTally, response: LogoutResponse) -> bool {
     false
 }
 
-/// Judges the answers to simultaneous validations of one ticket; returns the index of the
-/// successful one when there is exactly one.
+/// Verifies concurrent validations of one ticket. Returns the index of the winner if there is
+/// exactly one.
 pub fn race(
     tally: &mut ResponseTally,
     responses: &[ValidationResponse],

@@ -1,8 +1,6 @@
-//! One simulated person: a browser with cookies that signs in and requests service tickets, and the
-//! application that validates them.
+//! Simulates a user's browser and the CAS client that validates its tickets.
 //!
-//! Promises: behaves like a browser and a CAS client, so that the server cannot tell the
-//! difference. Does not: judge; it returns every answer as it understood it.
+//! Responses are classified and returned. Whether they are correct is for the caller to decide.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,37 +14,36 @@ use crate::http::cookies::CookieJar;
 use crate::http::{CallError, HttpRequest, HttpResponse, LeasedConnection};
 use crate::impact::{HttpExchange, ReplyKind};
 
-/// The answer to an attempt to sign in.
+/// The response to a login attempt.
 #[derive(Debug)]
 pub enum LoginResponse {
-    /// Acknowledged: the session cookie is there.
+    /// The server set the session cookie.
     Success,
     /// Wrong user name or password: 401, or the login form again, as from older servers.
     WrongPassword,
     /// 423 or 429: the server does not check passwords for a while.
     Throttled {
-        /// The status.
         status: u16,
-        /// The number of seconds, if the answer contains it.
+        /// Seconds from the `Retry-After` header.
         retry_after: Option<u64>,
     },
-    /// No login form that can be sent.
+    /// The page has no usable login form.
     NoForm(String),
-    /// 5xx: the server cannot answer now.
+    /// A 5xx status.
     Unavailable(u16),
-    /// Anything else that answered.
+    /// Any other response.
     Unexpected(String),
-    /// No answer.
+    /// No response.
     Failed(CallError),
 }
 
 impl LoginResponse {
-    /// The answer, and what to do about it.
+    /// Describes the response and how to fix its cause.
     pub fn message_with_hint(&self) -> String {
         format!("{self}. {}", self.hint())
     }
 
-    /// What to do about it, without the final full stop; empty after success.
+    /// Returns troubleshooting advice without a final period. Empty on success.
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Success => "",
@@ -103,20 +100,19 @@ impl fmt::Display for LoginResponse {
     }
 }
 
-/// The answer to an attempt to sign out.
+/// The response to a logout.
 #[derive(Debug)]
 pub enum LogoutResponse {
-    /// Acknowledged.
     Success,
-    /// 5xx: the server cannot answer now.
+    /// A 5xx status.
     Unavailable(u16),
-    /// Anything else that answered.
+    /// Any other response.
     Unexpected(String),
-    /// No answer.
+    /// No response.
     Failed(CallError),
 }
 
-/// The browser of one person at one CAS server, through any of its URLs.
+/// A browser with one cookie jar, which it uses for all URLs of a CAS server.
 #[derive(Clone)]
 pub struct VirtualUser {
     harness: Harness,
@@ -127,7 +123,7 @@ pub struct VirtualUser {
 }
 
 impl VirtualUser {
-    /// A person without cookies.
+    /// Creates a user without cookies.
     pub fn new(harness: &Harness) -> Self {
         Self {
             harness: harness.clone(),
@@ -163,10 +159,10 @@ impl VirtualUser {
         }
     }
 
-    /// Signs the cluster's user in at `base` for an application. The answer should redirect there with a ticket.
+    /// Logs the test user in for `service`. The response should redirect there with a ticket.
     ///
     /// # Errors
-    /// What came instead of a form, or no answer.
+    /// Fails if there is no login form or no response.
     pub async fn login_for_service(
         &mut self,
         base: &str,
@@ -178,10 +174,10 @@ impl VirtualUser {
             .await
     }
 
-    /// As [`Self::login_for_service`], of a user who is asked for a one-time code as well.
+    /// Like [`Self::login_for_service`], but also submits a one-time code.
     ///
     /// # Errors
-    /// As there, and when no code was asked for.
+    /// Also fails if the server does not ask for a code.
     pub async fn login_with_code(
         &mut self,
         base: &str,
@@ -241,7 +237,7 @@ impl VirtualUser {
         self.jar.header(path, true)
     }
 
-    /// Asks for a ticket for `service` at `base`.
+    /// Requests a service ticket from the server at `base`.
     pub async fn request_ticket(&mut self, base: &str, service: &str) -> TicketResponse {
         let pending = self.harness.history.begin(base, || CallOp::Issue {
             session: self.session.clone(),
@@ -255,7 +251,7 @@ impl VirtualUser {
         response
     }
 
-    /// Signs out at `base` and keeps the cookie, as an attacker with a copy would.
+    /// Logs out but keeps the cookie, as an attacker with a copy would.
     pub async fn logout(&self, base: &str) -> LogoutResponse {
         let pending = self.harness.history.begin(base, || CallOp::Logout {
             session: self.session.clone(),
@@ -279,7 +275,7 @@ impl VirtualUser {
         response
     }
 
-    /// Sends `call` with the cookies of this browser, and keeps those that come back.
+    /// Sends a request with this browser's cookies, and stores the cookies of the response.
     pub(crate) async fn call(
         &mut self,
         mut request: HttpRequest,
@@ -300,7 +296,7 @@ impl VirtualUser {
     }
 }
 
-/// The form of a login page and its target, or what is there instead.
+/// Returns the login form and the URL to which it posts.
 pub(crate) fn parse_login_page(
     page_url: &str,
     page: Result<HttpResponse, CallError>,
@@ -322,7 +318,7 @@ pub(crate) fn parse_login_page(
     Ok((form, url))
 }
 
-/// An answer with status 423 or 429.
+/// Classifies a response with status 423 or 429.
 pub(crate) fn parse_throttled(status: u16, response: &HttpResponse) -> LoginResponse {
     let seconds = response.headers.get(header::RETRY_AFTER);
     let retry_after = seconds.and_then(|value| value.to_str().ok()?.trim().parse().ok());
@@ -343,7 +339,7 @@ fn is_loopback(host: Option<&str>) -> bool {
             .is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Validates `ticket` at `base`, as an application does.
+/// Validates `ticket` at `base`, as a service would.
 pub async fn validate(
     harness: &Harness,
     base: &str,
@@ -386,7 +382,7 @@ pub async fn validate_on_connection(
     .await
 }
 
-/// Records a validation in the history, from before it is sent.
+/// Runs a validation request and records it in the history.
 async fn record_validation(
     harness: &Harness,
     [base, service, ticket]: [&str; 3],
@@ -398,7 +394,7 @@ async fn record_validation(
     response
 }
 
-/// A ticket request in a history.
+/// Converts a ticket response for the history.
 pub(crate) fn ticket_outcome(history: &HistoryHandle, response: &TicketResponse) -> CallOutcome {
     match response {
         TicketResponse::Ticket(ticket) => CallOutcome::Ok(history.ticket_pseudonym(ticket)),
@@ -407,7 +403,6 @@ pub(crate) fn ticket_outcome(history: &HistoryHandle, response: &TicketResponse)
     }
 }
 
-/// A validation begins in a history.
 pub(crate) fn begin_validation(
     history: &HistoryHandle,
     base: &str,
@@ -420,7 +415,7 @@ pub(crate) fn begin_validation(
     })
 }
 
-/// A validation in a history.
+/// Converts a validation response for the history, with the digest of its attributes.
 pub(crate) fn validation_outcome(
     history: &HistoryHandle,
     response: &ValidationResponse,

@@ -1,8 +1,7 @@
-//! The constant servers that a cluster is compared with, behind the same nginx.
+//! Starts the baseline servers that a cluster is compared with.
 //!
-//! Promises: nginx has the cluster's own configuration with other addresses; every process is a child,
-//! is stopped by its own id, and ends with this program; all files are in a folder of their own, which
-//! is deleted at the end. Does not: measure.
+//! They run behind an nginx that has the cluster's configuration with different addresses. All
+//! processes are children of this one. They are stopped, and their files deleted, on drop.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -22,7 +21,7 @@ use crate::http::UrlOrigin;
 
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Running stand-ins.
+/// Running `bench constant` servers, optionally behind nginx.
 pub struct BaselineServers {
     servers: Vec<Child>,
     nginx: Option<Child>,
@@ -34,11 +33,11 @@ pub struct BaselineServers {
 }
 
 impl BaselineServers {
-    /// Starts the servers with their files in a new folder in `folder`, and nginx with the configuration in
-    /// `nginx` in front of them.
+    /// Starts the servers in a new subdirectory of `folder`. If `nginx` names a configuration file,
+    /// also starts a proxy.
     ///
     /// # Errors
-    /// When something cannot be started or does not answer.
+    /// Fails if a process does not start or does not accept connections.
     pub async fn start(
         folder: &Path,
         responses: &CannedResponses,
@@ -122,7 +121,6 @@ impl BaselineServers {
         groups
     }
 
-    /// Stops all of them.
     pub async fn stop(mut self) {
         // nginx's master stops its workers on TERM, but not on KILL.
         for child in self.nginx.iter_mut().chain(&mut self.servers) {
@@ -178,7 +176,8 @@ async fn wait_for_port(port: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `text` with the nodes' addresses replaced by `ports`, and the front door's port by `front`.
+/// Replaces the node addresses in an nginx configuration with `ports`, and its listening port with
+/// `proxy_port`.
 fn rewrite_addresses(
     text: &str,
     cluster: &ClusterInfo,

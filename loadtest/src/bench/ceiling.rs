@@ -1,10 +1,8 @@
-//! `bench ceiling`: compares a cluster with bare servers that return the same bytes. The same
-//! generator sends the same load in turn to the cluster and to the bare servers: through the same
-//! nginx, or, for a single node, directly.
+//! `bench ceiling`: compares a cluster with baseline servers that return canned responses.
 //!
-//! Promises: rounds alternate, so that other load on the machine affects both sides; ratios are those
-//! of the sums; measurements from before an error are kept. Does not: know how the measured server
-//! works.
+//! Both get the same load, through nginx or, for a single node, directly. Rounds alternate so that
+//! background load affects both sides, and ratios are computed over the totals. Measurements taken
+//! before an error are kept.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -26,12 +24,12 @@ use crate::run::{RunKind, RunRecord};
 use crate::stop::StopSignal;
 
 const WARMUP: Duration = Duration::from_secs(1);
-/// Issue and validation through nginx: share of the ceiling, requests per second, and the 99th
-/// percentile of validations at half that load, in ms.
+/// Targets for issue and validation through nginx: the share of the baseline rate, requests per
+/// second, and the validation p99 at half load.
 const MIN_SHARE: f64 = 0.5;
 const MIN_REQUEST_RATE: f64 = 10_000.0;
 const MAX_P99_MS: f64 = 10.0;
-/// Share of a bare server's rate that one node reaches without nginx.
+/// The share of the baseline rate that one node should reach without nginx.
 const MIN_DIRECT_SHARE: f64 = 0.7;
 
 /// What to do.
@@ -49,7 +47,6 @@ pub struct CeilingOptions {
     pub folder: PathBuf,
 }
 
-/// Both sides of a comparison.
 struct ComparisonTargets {
     cluster: Arc<LoadTarget>,
     cluster_groups: Vec<ProcessGroup>,
@@ -57,7 +54,6 @@ struct ComparisonTargets {
     baseline_groups: Vec<ProcessGroup>,
 }
 
-/// The results of both sides.
 #[derive(Default)]
 struct ComparisonResults {
     cluster: LoadResult,
@@ -67,10 +63,10 @@ struct ComparisonResults {
     error: Option<anyhow::Error>,
 }
 
-/// Compares.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster is not healthy, or the stand-ins cannot be started.
+/// Fails if the cluster is unhealthy or the baseline servers do not start.
 pub async fn run(
     context: &BenchContext,
     options: &CeilingOptions,
@@ -302,10 +298,10 @@ fn record_verdict(run: &mut RunRecord, results: &ComparisonResults, extra: Optio
     run.verdict.examples.extend(verdict.examples);
 }
 
-/// The folder of the nginx process in front of a cluster, from its configuration.
+/// Reads `nginx.pid` from the directory of the configuration file.
 ///
 /// # Errors
-/// When nginx does not run there.
+/// Fails if the file is missing or invalid.
 pub fn read_nginx_pid(configuration: &std::path::Path) -> anyhow::Result<u32> {
     let file = configuration.with_file_name("nginx.pid");
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;

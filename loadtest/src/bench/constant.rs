@@ -1,9 +1,8 @@
-//! `bench constant`: a bare axum server that returns the same two answers to every request. The
-//! difference between it and a real server, measured with the same load through the same proxy, is
-//! the cost of doing the work.
+//! `bench constant`: a minimal axum server that returns two canned responses.
 //!
-//! Promises: status, headers and body are those of a real answer, byte for byte; hyper writes dates
-//! and lengths, as in the real server. Does not: check, count or remember anything.
+//! It is the baseline for measuring the cost of a real server's work. Status, headers and body are
+//! copied byte for byte from real responses. As in the real server, hyper adds the date and the
+//! length.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,25 +22,23 @@ use crate::http::encode;
 use crate::http::raw::RawResponse;
 use crate::stop::StopSignal;
 
-/// The answers to return.
+/// The responses that the baseline server returns.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CannedResponses {
-    /// Path of the server, such as `/cas`.
+    /// Context path, such as `/cas`.
     pub path: String,
-    /// The answer to a ticket request.
+    /// The response to a ticket request.
     pub issue: CannedResponse,
-    /// The answer to a validation.
+    /// The response to a validation.
     pub validate: CannedResponse,
 }
 
-/// One answer.
+/// A recorded HTTP response.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CannedResponse {
-    /// Status.
     pub status: u16,
-    /// Headers in their order.
+    /// Headers in their original order.
     pub headers: Vec<(String, String)>,
-    /// Body.
     pub body: String,
 }
 
@@ -49,10 +46,10 @@ pub struct CannedResponse {
 const HYPER_HEADERS: [&str; 4] = ["date", "content-length", "connection", "transfer-encoding"];
 
 impl CannedResponses {
-    /// Takes a ticket at the first node of `target` and validates it, and keeps both answers.
+    /// Requests and validates a ticket at the first node of `target`, and records both responses.
     ///
     /// # Errors
-    /// When one of them cannot be obtained.
+    /// Fails if either request fails.
     pub async fn capture(target: &LoadTarget) -> anyhow::Result<Self> {
         let base = &target.harness.cluster.node(0).url;
         let service = target.services.first().context("no service")?;
@@ -62,7 +59,7 @@ impl CannedResponses {
         let encoded = encode(service);
         let cookie = target.cookies.first().context("no user is logged in")?;
         let mut responses = None;
-        // Only the first validation of a session says that it is new.
+        // Keep the second pair: only the first validation of a session reports a new login.
         for _ in 0..2 {
             let request = format!(
                 "GET {path}/login?service={encoded} HTTP/1.1\r\nHost: {host}\r\nCookie: {cookie}\r\n\r\n"
@@ -137,10 +134,10 @@ impl CannedResponse {
     }
 }
 
-/// Serves the answers in `file` at `listen` until `stop`.
+/// Serves the responses in `file` until `stop` is set.
 ///
 /// # Errors
-/// When the file cannot be used or the address is taken.
+/// Fails if the file is invalid or the address is in use.
 pub async fn serve(file: &Path, listen: SocketAddr, stop: &StopSignal) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
     let responses: CannedResponses =

@@ -1,8 +1,7 @@
-//! A cluster on this machine that a bench starts and stops itself: `castor demo`, or a program with the same
-//! arguments.
+//! Starts and stops a local cluster for a benchmark.
 //!
-//! Promises: the cluster is a child process, is stopped by its own id, and its folder is deleted
-//! with it; when it does not start, the error contains its output. Does not: know how it works.
+//! The cluster is a child process: `castor demo`, or a program that takes the same arguments. Its
+//! directory is deleted when it stops.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -19,15 +18,11 @@ use crate::cluster::ClusterInfo;
 use crate::harness::Harness;
 use crate::stop::StopSignal;
 
-/// Longest time until it is ready.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longest time until it has stopped.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes of its output that an error shows.
+/// How much of the child's output a startup error includes.
 const MAX_LOG_TAIL_CHARS: usize = 2_000;
-/// Longest time of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The applications that people visit, and their number.
 const SERVICE_PATTERN: &str = "http://127.0.0.1/castor-loadtest/app{n}";
 const SERVICE_COUNT: usize = 5;
 
@@ -38,10 +33,10 @@ pub struct DemoCluster {
 }
 
 impl DemoCluster {
-    /// Starts `nodes` nodes behind nginx with these additional arguments, and waits until they are ready.
+    /// Starts `nodes` nodes behind nginx and waits until they are ready.
     ///
     /// # Errors
-    /// When the program cannot be started or ends, with its last output.
+    /// Fails if the program does not start or exits early. The error includes its last output.
     pub async fn start(
         program: &Path,
         folder: PathBuf,
@@ -77,32 +72,30 @@ impl DemoCluster {
         Ok(demo)
     }
 
-    /// The file in which it describes itself.
     fn cluster_file(&self) -> PathBuf {
         self.folder.join("demo/cluster.json")
     }
 
-    /// What a bench needs to visit it; `stop` ends the run.
+    /// Creates a harness for this cluster.
     ///
     /// # Errors
-    /// When its file cannot be used.
+    /// Fails if `cluster.json` is invalid.
     pub fn harness(&self, stop: &StopSignal) -> anyhow::Result<Harness> {
         build_harness(ClusterInfo::read(&self.cluster_file())?, stop)
     }
 
-    /// Configuration of its nginx.
     pub fn nginx_config(&self) -> PathBuf {
         self.folder.join("demo/nginx/nginx.conf")
     }
 
-    /// Stops it and removes its folder.
+    /// Stops the cluster and removes its directory.
     pub async fn stop(mut self) {
         send_signal(&self.child, Signal::TERM);
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await;
     }
 }
 
-/// What a bench needs to visit a cluster that it has started; `stop` ends the run.
+/// Creates a harness for a cluster that the benchmark started itself.
 pub(super) fn build_harness(cluster: ClusterInfo, stop: &StopSignal) -> anyhow::Result<Harness> {
     let mut harness = Harness::new(cluster, REQUEST_TIMEOUT, SERVICE_PATTERN, SERVICE_COUNT)?;
     harness.stop = stop.clone();

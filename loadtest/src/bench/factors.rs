@@ -1,10 +1,10 @@
-//! `bench factors`: compares a sign-in with a one-time code with one by password alone.
+//! `bench factors`: compares logins with a TOTP code to logins with a password alone.
 //!
-//! A code works once, so everybody signs in once. The bench starts a cluster of its own with all these people, and
-//! registers the app of each as an export of Apereo CAS.
+//! A code is valid once, so each user logs in once. The benchmark starts its own cluster with
+//! enough users and imports their authenticators in the export format of Apereo CAS.
 //!
-//! Promises: both kinds of sign-in take turns; their passwords cost next to nothing to check, so that hashing hides no
-//! difference; every ticket is validated, outside the measured time. Does not: measure security keys.
+//! The two kinds of login alternate. Password hashes are very cheap, so that hashing does not mask
+//! the difference. Every ticket is validated outside the measured time.
 
 use std::path::{Path, PathBuf};
 
@@ -28,7 +28,7 @@ use crate::verify::ResponseTally;
 use crate::virtual_user::VirtualUser;
 
 const NODES: usize = 3;
-/// How many times as long a sign-in with a code may take.
+/// The highest acceptable ratio of login time with a code to login time without one.
 const MAX_SLOWDOWN: f64 = 1.667;
 
 /// What to do.
@@ -45,17 +45,16 @@ pub struct MfaBenchOptions {
     pub folder: PathBuf,
 }
 
-/// Sign-ins of each kind.
 #[derive(Default)]
 struct LoginResults {
     password: VisitStats,
     code: VisitStats,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not start, is not healthy or does not take the apps.
+/// Fails if the cluster does not start, is unhealthy or rejects the import.
 pub async fn run(
     options: &MfaBenchOptions,
     stop: &StopSignal,

@@ -1,9 +1,8 @@
-//! `bench logins`: compares password logins with the bare Argon2id rate of the machine, alone and
-//! together with validations.
+//! `bench logins`: compares the rate of password logins with the machine's raw Argon2id rate.
 //!
-//! Promises: the bare rate is measured at the same cost, on every processor, with reused memory; the
-//! load of validations is the same with and without logins; measurements from before an error are kept.
-//! Does not: know how the server hashes.
+//! The raw rate is measured with the same cost parameters, on all CPUs, with reused memory. Logins
+//! and a fixed rate of validations run first separately and then together. Measurements taken
+//! before an error are kept.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,10 +26,8 @@ use crate::stop::StopSignal;
 use crate::verify::ResponseTally;
 
 const WARMUP: Duration = Duration::from_secs(1);
-/// Number of connections that validate.
 const VALIDATION_CONNECTIONS: usize = 16;
-/// Wanted shares of the bare rate, alone and with validations, and how many times slower
-/// validations may become.
+/// Targets for the login rate as a share of the raw hash rate, and for the slowdown of validations.
 const MIN_SHARE_ALONE: f64 = 0.75;
 const MIN_SHARE_MIXED: f64 = 0.5;
 const MAX_VALIDATION_SLOWDOWN: f64 = 5.0;
@@ -57,7 +54,7 @@ fn parse_cost(text: &str) -> Result<(u32, u32, u32), String> {
     }
 }
 
-/// The results; after an error, those up to that point.
+/// May be incomplete after an error.
 #[derive(Default)]
 struct LoginBenchResults {
     /// Hashes per second, before and after the logins.
@@ -68,10 +65,10 @@ struct LoginBenchResults {
     pairs: Vec<LoadStep>,
 }
 
-/// Compares.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster is not healthy or the cost cannot be used; nothing was measured then.
+/// Fails before measuring if the cluster is unhealthy or the cost parameters are invalid.
 pub async fn run(
     context: &BenchContext,
     options: &LoginBenchOptions,

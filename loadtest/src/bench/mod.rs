@@ -1,6 +1,7 @@
-//! Measurements on a healthy cluster: every answer is judged while it is measured.
+//! Benchmarks for a healthy cluster.
 //!
-//! Promises: a bench fails when one answer was wrong. Does not: disturb the cluster.
+//! Every response is verified during the measurement, and one incorrect response fails the
+//! benchmark.
 
 pub mod baseline;
 pub mod ceiling;
@@ -32,51 +33,44 @@ use crate::run::{RATIO_PREFIX, RunCompletion, RunKind, RunRecord, RunVerdict};
 use crate::stop::StopSignal;
 use crate::verify::ResponseTally;
 
-/// The settings of a bench on one cluster.
+/// The cluster and environment in which a benchmark runs.
 pub struct BenchContext {
-    /// The cluster, and what ends the run.
     pub harness: Harness,
     /// The processes whose CPU time is counted.
     pub groups: Vec<ProcessGroup>,
-    /// The environment of the run.
     pub environment: RunEnvironment,
 }
 
-/// Notes how long the run took since `began`, and how it ended.
+/// Records the duration of the run and whether it was interrupted.
 pub(crate) fn record_end(run: &mut RunRecord, started: Instant, stop: &StopSignal) {
     run.duration_secs = clock::since(started).as_secs_f64();
     run.ended = stop.completion();
 }
 
-/// The results of a bench, which go into the record of its run.
+/// Results that are specific to one benchmark.
 pub trait BenchDetails: Serialize + std::fmt::Display {
-    /// One line for people.
+    /// Returns the title of the report.
     fn title(&self) -> String;
     /// Adds figures, latencies, tables and series.
     fn add_to_record(&self, run: &mut RunRecord);
 }
 
-/// The outcome of a bench.
+/// The result of a benchmark.
 #[derive(Debug, Serialize)]
 pub struct BenchOutcome<D> {
-    /// Name of the bench.
+    /// Name of the benchmark.
     pub bench: &'static str,
-    /// Whether every answer was right and the bench was completed or interrupted.
+    /// Whether all responses were correct and the benchmark either completed or was interrupted.
     pub passed: bool,
-    /// How it ended.
     pub ended: RunCompletion,
-    /// Judged answers.
     pub tally: ResponseTally,
-    /// Seconds of measurement.
+    /// Duration of the measurement.
     pub seconds: f64,
-    /// The results of this bench.
     pub details: D,
-    /// The environment of the run.
     pub environment: RunEnvironment,
 }
 
 impl<D: BenchDetails> BenchOutcome<D> {
-    /// The record of the run.
     pub fn to_record(&self) -> RunRecord {
         let mut run = RunRecord::new(
             RunKind::Bench,
@@ -94,10 +88,10 @@ impl<D: BenchDetails> BenchOutcome<D> {
         run
     }
 
-    /// Prints the result, whose record is `record`: as JSON, or as text for people.
+    /// Prints the result as JSON or as text.
     ///
     /// # Errors
-    /// When the details cannot be written as JSON, which no detail type here causes.
+    /// Fails if the details cannot be serialized.
     pub fn print(&self, record: &RunRecord, json: bool) -> anyhow::Result<()> {
         if json {
             println!("{}", serde_json::to_string_pretty(self)?);
@@ -130,8 +124,8 @@ pub(crate) enum Threshold {
     AtMost(f64),
 }
 
-/// A figure with its ratio to the value that it is compared with, measured in the same run. [`check_threshold`]
-/// handles one that could not be measured.
+/// Records a figure and its ratio to a baseline from the same run. Missing measurements are left to
+/// [`check_threshold`].
 pub(crate) fn record_ratio(
     run: &mut RunRecord,
     (name, unit): (&str, &str),
@@ -144,7 +138,7 @@ pub(crate) fn record_ratio(
     }
 }
 
-/// A rate with its share of a bare server's rate, which should be at least `wanted`.
+/// Records a rate and checks that it reaches `min_share` of the baseline rate.
 pub(crate) fn check_baseline_share(
     run: &mut RunRecord,
     name: &str,
@@ -156,9 +150,8 @@ pub(crate) fn check_baseline_share(
     check_threshold(run, name, rate / baseline, Threshold::AtLeast(min_share));
 }
 
-/// Reports a figure that does not reach its value. The run does not fail, because the figure
-/// depends on the machine. A figure that could not be measured fails a run that was not
-/// interrupted.
+/// Reports a figure that misses its threshold. This does not fail the run, because figures depend
+/// on the machine. A missing measurement does, unless the run was interrupted.
 pub(crate) fn check_threshold(run: &mut RunRecord, name: &str, value: f64, threshold: Threshold) {
     let expected = match threshold {
         Threshold::AtLeast(min) if value < min => format!("at least {min}"),

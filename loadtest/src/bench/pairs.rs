@@ -1,9 +1,8 @@
-//! `bench pairs`: a ticket is issued on one node and validated at once on another.
+//! `bench pairs`: requests a ticket from one node and immediately validates it at another.
 //!
-//! Promises: each ticket is validated at once; every `replay_every`th is tried again and must be refused.
-//! Through the front door the balancer chooses the nodes (round robin, so two successive requests go to
-//! two nodes while there are no others); otherwise they are chosen here. Does not: hide waiting times;
-//! latencies of a run with a rate count from the moment an operation was due.
+//! Every Nth ticket is replayed and must be rejected. Behind the reverse proxy, round robin sends
+//! consecutive requests to different nodes as long as there is no other traffic. With `--nodes`,
+//! the benchmark chooses the nodes. At a fixed rate, latency is measured from the scheduled start.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +31,8 @@ use crate::schedule::RequestSchedule;
 use crate::verify::{self, ExpectedAttributes, FailureKind, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate};
 
-/// Share of a rate that must be completed, and the extra time for the last answers.
+/// The share of the scheduled rate that must be reached, and the time allowed for the last
+/// responses.
 const MIN_COMPLETED_SHARE: f64 = 0.98;
 const GRACE_SECS: f64 = 0.25;
 
@@ -68,7 +68,7 @@ impl PairsOptions {
     }
 }
 
-/// What was measured.
+/// Results of `bench pairs`.
 #[derive(Debug, Default, Serialize)]
 pub struct PairsDetails {
     route: RequestRoute,
@@ -87,7 +87,6 @@ pub struct PairsDetails {
     seconds: f64,
 }
 
-/// The shared state of all workers.
 #[derive(Clone, Default)]
 struct SharedChecks {
     issued: IssuedTickets,
@@ -100,10 +99,10 @@ struct PairsWorker {
     details: PairsDetails,
 }
 
-/// Runs the plan.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run; wrong answers are in the outcome.
+/// Fails if the cluster is unhealthy at the start. Incorrect responses go into the outcome.
 pub async fn run(
     harness: &Harness,
     plan: &PairsOptions,
@@ -145,7 +144,7 @@ pub async fn run(
     Ok(total.into_outcome(harness, plan, seconds, environment))
 }
 
-/// The base URLs for issue, validation and replay number `index`.
+/// Returns the base URLs at which ticket `index` is issued, validated and replayed.
 fn select_base_urls(harness: &Harness, route: RequestRoute, index: u64) -> [&str; 3] {
     let nodes = u64::try_from(harness.cluster.nodes.len()).unwrap_or(1);
     let url_at = |step: u64| match route {

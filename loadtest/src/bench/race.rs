@@ -1,9 +1,8 @@
-//! `bench race`: the same ticket at all nodes at the same moment.
+//! `bench race`: validates the same ticket at all nodes simultaneously.
 //!
-//! Promises: connections are open and the requests are released together; exactly one node may
-//! accept, all others must answer `INVALID_TICKET`. A 5xx from another node counts as wrong, too,
-//! because a healthy cluster decides. Does not: use the front door, where the nodes cannot be
-//! chosen.
+//! Exactly one node must accept the ticket, and all others must return `INVALID_TICKET`. A 5xx is
+//! also a failure, because a healthy cluster always reaches a decision. Requests bypass the reverse
+//! proxy and use connections that are already open.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,14 +26,14 @@ use crate::schedule::RequestSchedule;
 use crate::verify::{self, FailureKind, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate_on_connection};
 
-/// What was measured.
+/// Results of `bench race`.
 #[derive(Debug, Default, Serialize)]
 pub struct RaceDetails {
     races: u64,
     concurrency: usize,
     winners: BTreeMap<String, u64>,
     won_by_issuer: u64,
-    /// Time from the release to the last answer.
+    /// Time from the start of a race to its last response.
     decided: LatencyHistogram,
 }
 
@@ -44,10 +43,10 @@ struct RaceWorker {
     details: RaceDetails,
 }
 
-/// Races `count` tickets, `concurrency` of them at a time.
+/// Races `count` tickets, `concurrency` at a time.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run; wrong answers are in the outcome.
+/// Fails if the cluster is unhealthy at the start. Incorrect responses go into the outcome.
 pub async fn run(
     harness: &Harness,
     count: u64,
@@ -146,11 +145,11 @@ impl RaceWorker {
     }
 }
 
-/// Releases one validation at each of these nodes together; returns the answers in their order, and the
-/// time until the last of them.
+/// Validates `ticket` at all `nodes` at once. Returns the responses in node order, and the highest
+/// latency.
 ///
 /// # Errors
-/// When a node does not accept a connection; then nothing was released.
+/// Fails before sending anything if a node refuses the connection.
 pub async fn validate_concurrently(
     harness: &Harness,
     nodes: &[&NodeInfo],

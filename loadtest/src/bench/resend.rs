@@ -1,11 +1,12 @@
-//! `bench resend`: a client forges the request id that the proxy sets.
+//! `bench resend`: checks that a client cannot forge the request id that the proxy sets.
 //!
-//! Promises: the same forged `Castor-Request-Id` is sent twice through the front door with one
-//! ticket, half of the time together and half of the time one after the other. Exactly one may
-//! succeed, because the proxy overwrites the header. For comparison, such a pair also goes directly
-//! to two nodes, which trust the loopback address. Both requests succeed there when the nodes use
-//! the header, which shows that the test through the front door checks the proxy. Does not: fail on
-//! this comparison, because a cluster may have the header switched off.
+//! Each ticket is validated twice through the proxy with the same forged `Castor-Request-Id`,
+//! alternately in parallel and in sequence. Exactly one request must succeed, because the proxy
+//! overwrites the header.
+//!
+//! As a control, such pairs are also sent directly to two nodes, which trust the loopback address.
+//! If both requests succeed there, the main test really exercises the proxy. The control never
+//! fails the run, because a cluster may have the header disabled.
 
 use std::fmt;
 
@@ -23,7 +24,7 @@ use crate::run::RunRecord;
 use crate::verify::{self, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate_on_connection};
 
-/// What was measured.
+/// Results of `bench resend`.
 #[derive(Debug, Serialize)]
 pub struct ResendDetails {
     header: String,
@@ -33,10 +34,10 @@ pub struct ResendDetails {
     control_both_succeed: u64,
 }
 
-/// Sends `count` forged pairs through the front door and `control` of them directly to two nodes.
+/// Sends `count` forged pairs through the proxy and `control` pairs directly to two nodes.
 ///
 /// # Errors
-/// When the header name is invalid, or the cluster is not healthy before the run.
+/// Fails if the header name is invalid or the cluster is unhealthy at the start.
 pub async fn run(
     harness: &Harness,
     header: &str,

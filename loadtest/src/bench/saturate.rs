@@ -1,14 +1,12 @@
-//! `bench saturate`: finds the highest rate of a cluster, and the rate from which on its latency
-//! rises.
+//! `bench saturate`: finds a cluster's maximum throughput and the knee of its latency curve.
 //!
-//! First as fast as the connections allow (closed loop), which gives the highest rate; then at
-//! rising shares of that rate (open loop), except for operations that need preparation, which would
-//! be part of the rate. The knee is the last step before the first overloaded one. A step is
-//! overloaded when fewer than 98 % of the due operations were completed, or the 99th percentile is
-//! above [`OVERLOAD_LATENCY_FACTOR`] times that of the first step and above [`OVERLOAD_MIN_P99_MS`].
+//! A closed loop finds the maximum rate. Open loops then run at increasing shares of that rate.
+//! They are skipped for operations that need setup, which would add to the load.
 //!
-//! Promises: every answer is judged, and one wrong answer fails the run; measurements from before an
-//! error are kept. Does not: compare ([`super::ceiling`]).
+//! The knee is the last step before the first overloaded one. A step is overloaded if it completes
+//! less than 98% of the scheduled operations, or if its p99 exceeds both [`OVERLOAD_MIN_P99_MS`]
+//! and [`OVERLOAD_LATENCY_FACTOR`] times the p99 of the first step. Measurements taken before an
+//! error are kept.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,9 +27,9 @@ use crate::stop::StopSignal;
 const OVERLOAD_LATENCY_FACTOR: f64 = 5.0;
 /// With a 99th percentile below this, a step is never overloaded.
 const OVERLOAD_MIN_P99_MS: f64 = 5.0;
-/// Share of the due operations that must be completed.
+/// The share of scheduled operations that must complete.
 pub(super) const MIN_COMPLETED_SHARE: f64 = 0.98;
-/// Share of a processor from which on a generator with one thread is overloaded.
+/// The single-threaded generator is considered overloaded at this share of one CPU.
 const GENERATOR_BUSY_CPU: f64 = 0.9;
 const WARMUP: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -55,16 +53,16 @@ pub struct SaturateOptions {
     pub most: bool,
 }
 
-/// One step with its cost.
+/// The result and CPU usage of one load.
 pub(super) struct LoadStep {
     pub(super) name: String,
     pub(super) offered_rate: Option<f64>,
     pub(super) result: LoadResult,
-    /// Processors in use, for each group.
+    /// CPUs used by each process group.
     pub(super) cpu_usage: Vec<(String, f64)>,
 }
 
-/// Runs one load and measures the processors meanwhile.
+/// Runs one load and measures its CPU usage.
 pub(super) async fn run_step(
     target: &Arc<LoadTarget>,
     plan: &LoadPlan,
@@ -94,7 +92,7 @@ pub(super) async fn run_step(
     })
 }
 
-/// Shows the progress of a load; never ends.
+/// Never returns.
 async fn refresh_progress(progress: Option<&ProgressReporter>) {
     loop {
         clock::sleep(PROGRESS_INTERVAL).await;
@@ -104,10 +102,10 @@ async fn refresh_progress(progress: Option<&ProgressReporter>) {
     }
 }
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run; wrong answers are in the record.
+/// Fails if the cluster is unhealthy at the start. Incorrect responses go into the record.
 pub async fn run(
     context: &BenchContext,
     options: &SaturateOptions,
@@ -164,8 +162,8 @@ pub async fn run(
     Ok(run)
 }
 
-/// Reports a load that did not keep its rate: its latencies are then those of an overloaded server
-/// or generator.
+/// Reports a load that missed its rate, because its latencies reflect an overloaded server or
+/// generator.
 pub(super) fn report_overload(run: &mut RunRecord, step: &LoadStep) {
     let Some(offered) = step.offered_rate else {
         return;
@@ -181,7 +179,7 @@ pub(super) fn report_overload(run: &mut RunRecord, step: &LoadStep) {
     }
 }
 
-/// Which side was too slow: a load runs on one thread, so it can use only one processor.
+/// Explains whether the generator or the server was the limit. The generator can use only one CPU.
 fn describe_bottleneck(step: &LoadStep) -> String {
     let mut cpus = step.cpu_usage.iter();
     let cpus = cpus.find_map(|(name, cpus)| (name == usage::GENERATOR_GROUP).then_some(*cpus));
@@ -206,8 +204,8 @@ fn format_step(step: &LoadStep) -> String {
     )
 }
 
-/// The last step before the first overloaded one. For a step with too few answers for a 99th percentile,
-/// only the completed share counts.
+/// Returns the last step before the first overloaded one. A step with too few samples for a p99 is
+/// evaluated by its completion rate alone.
 fn find_knee(steps: &[LoadStep]) -> Option<&LoadStep> {
     let p99 = |step: &LoadStep| step.result.total.percentile_ms(99.0);
     let first = steps.iter().map(p99).find(|p99| p99.is_finite())?;
@@ -289,7 +287,6 @@ fn record_results(run: &mut RunRecord, options: &SaturateOptions, steps: &[LoadS
     }
 }
 
-/// A table of steps: rates, latencies, processors.
 pub(super) fn steps_table(
     title: &str,
     steps: &[LoadStep],
@@ -353,7 +350,7 @@ fn latency_plot(ramp: &[LoadStep]) -> Plot {
     plot
 }
 
-/// Rounded to `digits` decimal places, for people.
+/// Rounds to `digits` decimal places.
 pub(super) fn round(number: f64, digits: i32) -> f64 {
     let scale = 10_f64.powi(digits);
     (number * scale).round() / scale

@@ -1,17 +1,17 @@
-//! A new folder for a bench, inside the requested one, so that only files of the bench are deleted at the end.
+//! Temporary directories for benchmarks.
 //!
-//! Promises: files that were there before are not touched; the outer folder is removed only when it
-//! is empty. Does not: outlive the value; dropping it removes the folder.
+//! A benchmark works in a new subdirectory of the requested directory, so cleanup never deletes
+//! existing files.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 
-/// Number of folders left behind by killed programs from which on a new one is refused.
+/// Creation fails once killed runs have left this many directories behind.
 const MAX_LEFTOVER_DIRS: u32 = 1_000;
 
-/// A new folder.
+/// A directory that is removed on drop, along with its parent if that is then empty.
 #[derive(Debug)]
 pub struct ScratchDir {
     parent: PathBuf,
@@ -19,10 +19,10 @@ pub struct ScratchDir {
 }
 
 impl ScratchDir {
-    /// Creates a new folder, named after `name`, in `within`, which is created when it is missing.
+    /// Creates `<name>-<number>` in `parent`, creating `parent` if needed.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// Fails if the directory cannot be created.
     pub fn create(parent: &Path, name: &str) -> anyhow::Result<Self> {
         std::fs::create_dir_all(parent).with_context(|| parent.display().to_string())?;
         for number in 1..=MAX_LEFTOVER_DIRS {
@@ -39,7 +39,6 @@ impl ScratchDir {
         bail!("{} has too many old folders: remove them", parent.display())
     }
 
-    /// Its path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -48,7 +47,7 @@ impl ScratchDir {
 impl Drop for ScratchDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.path);
-        // This works only when the outer folder is empty.
+        // Succeeds only if the parent is empty.
         let _ = std::fs::remove_dir(&self.parent);
     }
 }

@@ -1,6 +1,4 @@
-//! CPU time of groups of processes.
-//!
-//! Promises: a process that is gone counts as nothing. Does not: see threads that ended before.
+//! Measures the CPU time of groups of processes. Processes that have exited contribute nothing.
 
 use std::time::Duration;
 
@@ -9,17 +7,16 @@ use crate::process;
 /// Name of this process in tables.
 pub const GENERATOR_GROUP: &str = "generator";
 
-/// A group of processes.
+/// Processes whose CPU time is reported together.
 #[derive(Debug, Clone, Default)]
 pub struct ProcessGroup {
     /// Name in tables.
     pub name: String,
-    /// Process ids.
     pub pids: Vec<u32>,
 }
 
 impl ProcessGroup {
-    /// Processes under a name.
+    /// Creates a group, ignoring process ids of 0.
     pub fn new(name: &str, pids: impl IntoIterator<Item = u32>) -> Self {
         Self {
             name: name.to_owned(),
@@ -35,14 +32,14 @@ impl ProcessGroup {
         Self::new(name, std::iter::once(pid).chain(children))
     }
 
-    /// Processor time so far, in user and kernel.
+    /// Returns the total user and system time so far.
     pub fn cpu_time(&self) -> Duration {
         let usage = self.pids.iter().filter_map(|pid| process::read_usage(*pid));
         Duration::from_secs_f64(usage.map(|usage| usage.cpu_s).sum())
     }
 }
 
-/// This process.
+/// Returns a group that contains only this process.
 pub fn generator_group() -> ProcessGroup {
     ProcessGroup::new(GENERATOR_GROUP, [std::process::id()])
 }

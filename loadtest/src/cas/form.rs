@@ -1,7 +1,7 @@
-//! Finds the forms of a sign-in in a page, whatever the order of inputs and attributes.
+//! Finds login forms in an HTML page.
 //!
-//! Promises: accepts any text in linear time; the login form is the one with a password
-//! field. Does not: understand HTML beyond forms and inputs.
+//! Only `form` and `input` tags are examined, in any order and in linear time. The login form is
+//! the one with a password field.
 
 use html5gum::{StartTag, Token, Tokenizer};
 
@@ -52,7 +52,7 @@ pub fn find_hidden(page: &str, name: &str) -> Option<String> {
     })
 }
 
-/// The first form of `page` that `read` accepts.
+/// Returns the first form of `page` that `convert` accepts.
 fn find_form<T>(page: &str, convert: impl Fn(FormBuilder) -> Option<T>) -> Option<T> {
     let mut current: Option<FormBuilder> = None;
     for Ok(token) in Tokenizer::new(page) {
@@ -79,10 +79,10 @@ fn find_form<T>(page: &str, convert: impl Fn(FormBuilder) -> Option<T>) -> Optio
     current.and_then(convert)
 }
 
-/// The URL to which a form is sent.
+/// Returns the URL to which a form is submitted.
 ///
 /// # Errors
-/// When this is on another server than the page: the password must not go there.
+/// Fails if its origin differs from the page's, so that the password never goes to another server.
 pub fn submit_url(page_url: &str, action: &str) -> Result<String, String> {
     let url = resolve(page_url, action);
     let origin = |url: &str| UrlOrigin::parse(&url.to_ascii_lowercase()).ok();
@@ -204,7 +204,7 @@ mod tests {
         );
     }
 
-    /// The page of a second factor has a form for a key before that for a code, and one for recovery codes behind it.
+    /// The MFA page has three forms: for a security key, a TOTP code and a recovery code.
     #[test]
     fn finds_the_first_code_form() {
         let page = r#"<form action="login"><input type=hidden name=answer></form>

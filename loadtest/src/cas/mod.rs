@@ -1,29 +1,28 @@
-//! Reads the answers of a CAS server as clients do.
+//! Builds CAS URLs and parses CAS responses as a client would.
 //!
-//! Promises: an answer is either understood completely or reported as odd with the reason. Does
-//! not: send anything ([`crate::virtual_user`]) or judge ([`crate::judge`]).
+//! A response that is not fully understood is reported as unexpected, with the reason.
 
 pub mod form;
 pub mod validation;
 
 use crate::http::{CallError, HttpResponse, encode};
 
-/// The answer to a request for a service ticket with an SSO cookie.
+/// The response to a ticket request with an SSO cookie.
 #[derive(Debug)]
 pub enum TicketResponse {
     /// Redirect to the service with this ticket.
     Ticket(String),
     /// The login form: the server does not know the session.
     LoginForm,
-    /// 5xx: the server cannot answer now.
+    /// A 5xx status.
     Unavailable(u16),
-    /// Anything else that answered.
+    /// Any other response.
     Unexpected(String),
-    /// No answer.
+    /// No response.
     Failed(CallError),
 }
 
-/// Reads the answer to `GET /login?service=…`.
+/// Parses the response to `GET /login?service=…`.
 pub fn parse_ticket_response(
     response: Result<HttpResponse, CallError>,
     service: &str,
@@ -37,7 +36,7 @@ pub fn parse_ticket_response(
     }
 }
 
-/// The same, from the parts of the answer that matter.
+/// Parses a ticket response from its status, `Location` header and body.
 pub(crate) fn parse_ticket_parts(
     status: u16,
     location: Option<&str>,
@@ -60,7 +59,7 @@ pub(crate) fn parse_ticket_parts(
     TicketResponse::Unexpected(problem)
 }
 
-/// The ticket in a redirect to `service`, when `location` is exactly that.
+/// Returns the ticket if `location` is exactly `service` with a ticket appended.
 pub fn extract_ticket<'a>(location: &'a str, service: &str) -> Option<&'a str> {
     let separator = if service.contains('?') { '&' } else { '?' };
     let ticket = location
@@ -74,7 +73,7 @@ pub fn extract_ticket<'a>(location: &'a str, service: &str) -> Option<&'a str> {
     well_formed.then_some(ticket)
 }
 
-/// URL that asks for a ticket for `service` (or the form, without a session).
+/// Returns the URL that requests a ticket for `service`.
 pub fn login_url(base: &str, service: &str) -> String {
     format!("{base}/login?service={}", encode(service))
 }
@@ -93,7 +92,7 @@ pub fn validate_url_at(endpoint: &str, service: &str, ticket: &str) -> String {
     )
 }
 
-/// The ticket as logs may show it: kind, sequence and the last three characters.
+/// Masks a ticket for logs, keeping its prefix, sequence number and last three characters.
 pub fn mask(ticket: &str) -> String {
     let head: Vec<&str> = ticket.splitn(3, '-').take(2).collect();
     let third = ticket.char_indices().rev().nth(2);
@@ -101,8 +100,8 @@ pub fn mask(ticket: &str) -> String {
     format!("{}-*****{tail}", head.join("-"))
 }
 
-/// The tag of the node that issued `ticket`: the first four characters of its last part, which has
-/// four for each node that decides about it. Only a hint for people who read a report.
+/// Returns the tag of the issuing node, for reports only. The last part of a ticket has four
+/// characters for each node in its view, starting with the issuer.
 pub fn issuer_tag(ticket: &str) -> Option<&str> {
     let tags = ticket.rsplit('-').next()?;
     if tags.len() % 4 == 0 {

@@ -1,8 +1,7 @@
-//! Reads the XML answer of `/serviceValidate`.
+//! Parses the XML response of `/serviceValidate`.
 //!
-//! Promises: only a well-formed document with exactly one `authenticationSuccess` or
-//! `authenticationFailure` in the CAS namespace counts as an answer.
-//! Does not: read the JSON form or CAS 1 text.
+//! The document must be well-formed and have exactly one `authenticationSuccess` or
+//! `authenticationFailure` in the CAS namespace. The JSON and CAS 1 formats are not supported.
 
 use std::fmt;
 
@@ -34,11 +33,11 @@ pub enum ValidationResponse {
         /// Code, such as `INVALID_TICKET`.
         code: String,
     },
-    /// 5xx: the server cannot answer now.
+    /// A 5xx status.
     Unavailable(u16),
-    /// Anything else that answered.
+    /// Any other response.
     Unexpected(String),
-    /// No answer.
+    /// No response.
     Failed(CallError),
 }
 
@@ -54,7 +53,7 @@ impl fmt::Display for ValidationResponse {
     }
 }
 
-/// Reads the answer to a validation.
+/// Interprets the result of a validation request.
 pub fn from_response(response: Result<HttpResponse, CallError>) -> ValidationResponse {
     match response {
         Ok(response) => from_parts(response.status.as_u16(), &response.body),
@@ -62,7 +61,7 @@ pub fn from_response(response: Result<HttpResponse, CallError>) -> ValidationRes
     }
 }
 
-/// The same, from the parts of the answer that matter.
+/// Interprets the status and body of a validation response.
 pub(crate) fn from_parts(status: u16, body: &[u8]) -> ValidationResponse {
     match status {
         200 => parse(body).unwrap_or_else(ValidationResponse::Unexpected),
@@ -83,10 +82,10 @@ struct ResponseParser {
     text: String,
 }
 
-/// Reads the document.
+/// Parses the XML body.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns a description of the defect.
 pub fn parse(body: &[u8]) -> Result<ValidationResponse, String> {
     let text = std::str::from_utf8(body).map_err(|_| "not UTF-8".to_owned())?;
     let mut reader = NsReader::from_str(text);

@@ -1,8 +1,6 @@
-//! The first pass: finds out which tickets were issued to whom and when, and when there were
-//! faults.
+//! The first pass over a history: indexes sessions, issued tickets and fault windows.
 //!
-//! Promises: memory in proportion to tickets and sessions, with a limit. Does not: look at
-//! validations or refusals.
+//! Memory grows with the number of tickets and sessions, up to a limit.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,10 +11,9 @@ use super::windows::FaultWindows;
 use super::{CheckLimits, DEFAULT_SESSION_LIFETIME, DEFAULT_TICKET_LIFETIME, micros};
 use crate::history::{CallOp, CallOutcome, HistoryHeader, HistoryLine, RecordedCall};
 
-/// A text that occurs often, replaced by a number.
+/// An interned string.
 pub(super) type Symbol = u32;
 
-/// Numbers for texts.
 #[derive(Debug, Default)]
 pub(super) struct Interner {
     by_text: HashMap<Box<str>, Symbol>,
@@ -27,7 +24,7 @@ impl Interner {
         self.by_text.get(text).copied()
     }
 
-    /// The number of `text`, and whether it is new.
+    /// Returns the symbol for `text`, and whether it is new.
     pub(super) fn intern(&mut self, text: &str) -> (Symbol, bool) {
         if let Some(id) = self.get(text) {
             return (id, false);
@@ -42,30 +39,28 @@ impl Interner {
     }
 
     fn resolve(&self, id: Symbol) -> &str {
-        // Only needed for examples, of which there are few.
+        // A linear search suffices, because only the few reported examples need it.
         let found = self.by_text.iter().find(|(_, other)| **other == id);
         found.map_or("?", |(text, _)| text)
     }
 }
 
-/// A session.
 #[derive(Debug)]
 pub(super) struct IndexedSession {
-    /// The person who signed in; `None` when the sign-in is not in the history.
+    /// `None` if the login is not in the history.
     pub(super) user: Option<Symbol>,
-    /// End of the sign-in.
+    /// When the login completed.
     pub(super) acknowledged: u64,
-    /// Beginning of the first attempt to sign out.
+    /// When the first logout attempt started.
     pub(super) logout_started: u64,
-    /// Earliest acknowledgement of a sign-out.
+    /// When a logout was first acknowledged.
     pub(super) logout_acknowledged: u64,
-    /// Beginning of the latest call that returned a ticket.
+    /// When the last successful ticket request started.
     pub(super) last_ticket: Option<u64>,
     /// First line that mentions it.
     pub(super) line: u64,
 }
 
-/// A ticket that was issued.
 #[derive(Debug)]
 pub(super) struct IndexedTicket {
     pub(super) session: Symbol,

@@ -1,12 +1,11 @@
-//! `check`: checks whether a history keeps the promises of a CAS cluster.
+//! `check`: verifies a recorded history against the guarantees of a CAS cluster.
 //!
-//! The modules: [`read`] (lines of a file), [`windows`] (when there were faults), [`single_use`]
-//! (one ticket), [`index`] (issued tickets: the first pass), [`rules`] (the answers: the second
-//! pass), [`verdict`] (the result).
+//! The file is streamed twice, in linear time, and calls need not be sorted. The first pass
+//! ([`index`]) indexes sessions, tickets and fault windows. The second ([`rules`]) checks each
+//! response against that index. A call without a response is never a violation.
 //!
-//! Promises: linear time; the file is read twice and never held in memory; each ticket and session
-//! takes about 250 bytes, and there are at most [`CheckLimits::entries_max`] of them. A call without an
-//! answer never counts against the server. Does not: need the lines in any order.
+//! Each ticket or session takes about 250 bytes of memory, and [`CheckLimits::entries_max`] limits
+//! their number.
 
 pub mod index;
 pub mod read;
@@ -56,7 +55,7 @@ pub struct CheckLimits {
     pub entries_max: usize,
 }
 
-/// The limits of a command without options.
+/// Uses the defaults of the command-line flags.
 impl Default for CheckLimits {
     fn default() -> Self {
         let matches = Self::augment_args(Command::new("check")).get_matches_from(["check"]);
@@ -64,15 +63,15 @@ impl Default for CheckLimits {
     }
 }
 
-/// Ticket and session lives of a CAS server with default settings.
+/// The ticket lifetime of a CAS server with default settings.
 pub const DEFAULT_TICKET_LIFETIME: Duration = Duration::from_secs(10);
-/// As above.
+/// The session lifetime of a CAS server with default settings.
 pub const DEFAULT_SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
-/// Checks `file`.
+/// Checks the history in `file`.
 ///
 /// # Errors
-/// When it cannot be read, with the line and what is wrong there.
+/// Fails with the line number if the history is unreadable or malformed.
 pub fn run(file: &Path, limits: &CheckLimits) -> Result<CheckVerdict, HistoryError> {
     let index = index::HistoryIndex::build(file, limits)?;
     let mut checker = rules::RuleChecker::new(index, limits);
@@ -85,7 +84,6 @@ pub fn run(file: &Path, limits: &CheckLimits) -> Result<CheckVerdict, HistoryErr
     Ok(checker.finish(file))
 }
 
-/// Whole microseconds.
 pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,7 @@
-//! Reads a history line by line.
+//! Reads a history one line at a time.
 //!
-//! Promises: holds one line at a time, of at most [`MAX_LINE_BYTES`]; the lines must be numbered
-//! without gaps, from the header to the end line. An error names the file, the line and the
-//! mistake. Does not: judge.
+//! Lines must be numbered consecutively from the header to the end marker, and are limited to
+//! [`MAX_LINE_BYTES`]. Errors include the file name and line number.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -10,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use crate::history::HistoryLine;
 
-/// Longest line, in bytes.
 pub const MAX_LINE_BYTES: usize = 64 * 1024;
 
 /// A history that cannot be checked.
@@ -24,7 +22,7 @@ impl HistoryError {
     }
 }
 
-/// The lines of a file, with their numbers from 1.
+/// Iterates over the lines of a history and their numbers, starting at 1.
 pub struct HistoryReader {
     file: PathBuf,
     input: BufReader<File>,
@@ -42,10 +40,10 @@ enum ReaderState {
 }
 
 impl HistoryReader {
-    /// Opens `file`.
+    /// Opens a history.
     ///
     /// # Errors
-    /// When it cannot be opened.
+    /// Fails if the file cannot be opened.
     pub fn open(file: &Path) -> Result<Self, HistoryError> {
         let to_error = |error| HistoryError(format!("{}: {error}", file.display()));
         let input = File::open(file).map_err(to_error)?;

@@ -1,7 +1,7 @@
-//! The second pass: compares every answer with the issued tickets.
+//! The second pass over a history: checks each response against the index.
 //!
-//! Promises: each rule is checked in one place; for a broken rule, the result names the lines that
-//! show it. Does not: count a call without an answer as a mistake.
+//! Each violation is reported with the lines that demonstrate it. A call without a response is
+//! never a violation.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -11,7 +11,6 @@ use super::verdict::{BoundedRuleStats, CheckVerdict, FaultValidations, SafetyRul
 use super::{CheckLimits, micros};
 use crate::history::{CallOp, CallOutcome, HistoryLine, PROXY_ENDPOINT, RecordedCall};
 
-/// Name of the time without faults.
 const NO_FAULT_LABEL: &str = "no fault";
 
 struct BoundsMicros {
@@ -21,12 +20,12 @@ struct BoundsMicros {
     healed: u64,
 }
 
-/// Moments with their lines.
+/// Responses to ticket requests after a logout started, as pairs of time and line number.
 #[derive(Clone, Copy)]
 struct PostLogoutResponses {
     /// End of the first refusal.
     first_refusal: (u64, u64),
-    /// Beginning of the last call that returned a ticket.
+    /// Start of the last request that returned a ticket.
     last_ticket: Option<(u64, u64)>,
 }
 
@@ -39,18 +38,17 @@ impl Default for PostLogoutResponses {
     }
 }
 
-/// The state of the rules.
 pub(super) struct RuleChecker {
     index: HistoryIndex,
     limits: CheckLimits,
     bounds: BoundsMicros,
     verdict: CheckVerdict,
-    /// For each process that may still call, the end of its last call; `None` after an unknown
-    /// outcome.
+    /// When each process finished its last call. `None` after an unknown outcome, when it must not
+    /// call again.
     processes: HashMap<u64, Option<u64>>,
     /// First digest of attributes for each session and service, with its line.
     attributes: HashMap<(Symbol, Symbol), (String, u64)>,
-    /// For each node, its answers about a session after its sign-out had begun.
+    /// Keyed by session and node.
     post_logout: HashMap<(Symbol, String), PostLogoutResponses>,
     /// Sessions that were refused when they should have been known, with the end of the refusal and
     /// the line.
@@ -76,10 +74,10 @@ impl RuleChecker {
         }
     }
 
-    /// Takes a line.
+    /// Checks one line.
     ///
     /// # Errors
-    /// When it contradicts the lines before it.
+    /// Fails if the line contradicts earlier lines.
     pub(super) fn check(&mut self, number: u64, line: &HistoryLine) -> Result<(), String> {
         let HistoryLine::Call(call) = line else {
             return Ok(());
@@ -127,8 +125,9 @@ impl RuleChecker {
                 .post_logout
                 .entry((id, call.endpoint.clone()))
                 .or_default();
-            // When a sign-out got no answer, a refusal shows that it was done. A refusal during a fault does
-            // not: a node that lost all its peers while it filled itself starts alone and knows no session.
+            // If a logout got no response, a refusal proves that it took effect. This does not hold
+            // during a fault: a node that loses all peers while bootstrapping starts alone, without
+            // sessions.
             let confirms_logout = ended > session.logout_acknowledged
                 || self
                     .index
@@ -145,7 +144,8 @@ impl RuleChecker {
                 _ => {}
             }
         }
-        // Sessions that the node may not know yet, or must have forgotten.
+        // Count the requests that could reveal a late logout (B2) or a session that has not
+        // replicated yet (B1).
         if call.started > session.logout_acknowledged {
             self.verdict.b2.record_check();
         } else if ended > session.acknowledged && ended <= session.logout_started {
@@ -183,7 +183,7 @@ impl RuleChecker {
         }
     }
 
-    /// A session without a sign-out was unknown at some node.
+    /// Handles a node that did not recognize a session that was not logged out.
     fn check_unknown_session(&mut self, number: u64, started: u64, ended: u64, id: Symbol) {
         let session = &self.index.sessions[id as usize];
         let alive_until = session
@@ -263,7 +263,7 @@ impl RuleChecker {
                 fault.unanswered += 1;
                 ticket.single_use.record_possible_use(call.started);
             }
-            // An attempt for another service uses the ticket up.
+            // A validation for the wrong service consumes the ticket.
             _ => ticket.single_use.record_possible_use(call.started),
         }
     }
@@ -316,7 +316,7 @@ impl RuleChecker {
         }
     }
 
-    /// Judges the rules that need the whole history.
+    /// Evaluates the rules that need the whole history.
     pub(super) fn finish(mut self, file: &Path) -> CheckVerdict {
         for (number, id) in std::mem::take(&mut self.index.issued_twice) {
             let line = self.index.tickets[id as usize].line;
@@ -346,16 +346,15 @@ impl RuleChecker {
         self.verdict
     }
 
-    /// Tickets after a sign-out: at one node never after a refusal, elsewhere only within the
-    /// limit.
+    /// After a logout, a node must not issue a ticket once it has refused one. Other nodes may do
+    /// so only within the bound.
     fn check_logouts(&mut self) {
         let mut by_session: BTreeMap<Symbol, PostLogoutResponses> = BTreeMap::new();
         for ((id, endpoint), responses) in &self.post_logout {
             let merged = by_session.entry(*id).or_default();
             merged.first_refusal = merged.first_refusal.min(responses.first_refusal);
             merged.last_ticket = merged.last_ticket.max(responses.last_ticket);
-            // The front door is not one node: it may ask another one that does not know of the
-            // sign-out yet.
+            // The proxy is exempt, because it may pick a node that has not received the logout yet.
             if let Some((started, line)) =
                 responses.last_ticket.filter(|_| endpoint != PROXY_ENDPOINT)
                 && started > responses.first_refusal.0

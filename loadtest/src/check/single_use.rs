@@ -1,10 +1,9 @@
-//! The validations of one ticket, to check that it is used only once.
+//! Tracks the validations of one ticket, to check that it is used only once.
 //!
-//! Promises: constant size; the order of the calls in the history does not matter; a call without
-//! an answer may have used the ticket at any time after it began. Does not: know whose ticket it is
-//! or whether it had expired.
+//! The state has constant size and does not depend on the order of the calls. A call without a
+//! response may have consumed the ticket at any time after it started.
 
-/// One ticket's validations.
+/// A summary of one ticket's validations.
 #[derive(Debug, Clone, Copy)]
 pub struct SingleUseTracker {
     successes: u32,
@@ -25,28 +24,26 @@ impl Default for SingleUseTracker {
 }
 
 impl SingleUseTracker {
-    /// A validation that succeeded.
     pub fn record_success(&mut self, started: u64) {
         self.successes = self.successes.saturating_add(1);
         self.first_success_start = self.first_success_start.min(started);
     }
 
-    /// A call that may have used the ticket at any time since it began.
+    /// Records a call that may have consumed the ticket at any time after `started`.
     pub fn record_possible_use(&mut self, started: u64) {
         self.first_possible_use = self.first_possible_use.min(started);
     }
 
-    /// A refused validation of a ticket that was still valid when the answer came.
+    /// Records the refusal of a ticket that was still valid when the response arrived.
     pub fn record_refusal(&mut self, ended: u64) {
         self.first_refusal_end = self.first_refusal_end.min(ended);
     }
 
-    /// How often it was validated.
     pub fn successes(&self) -> u32 {
         self.successes
     }
 
-    /// When it was refused although no call that could have used it had begun.
+    /// Returns the time of a refusal that preceded every call that could have consumed the ticket.
     pub fn false_refusal_time(&self) -> Option<u64> {
         let used_since = if self.successes > 0 {
             self.first_success_start

@@ -1,7 +1,6 @@
-//! The result of a check, as text and JSON.
+//! The result of checking a history, as text and JSON.
 //!
-//! Promises: every rule is listed, even when it was kept; there are few examples. Does not: judge
-//! lines.
+//! It lists every rule, with a few examples of each violation.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,11 +18,11 @@ pub enum SafetyRule {
     S1,
     /// Every validated ticket was issued before, once, for this service.
     S2,
-    /// No ticket or session works after its life.
+    /// No ticket or session is accepted after it expires.
     S3,
-    /// A signed-out session returns no tickets, and never comes back.
+    /// A logged-out session yields no tickets and is never restored.
     S4,
-    /// The user and the attributes are those of the sign-in.
+    /// The user and attributes match the login.
     S5,
 }
 
@@ -41,34 +40,31 @@ impl SafetyRule {
     }
 }
 
-/// How often something happened that is allowed within a limit.
+/// Counts an anomaly that is tolerated within a bound.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct BoundedRuleStats {
-    /// Answers, or sessions, that could have shown it; with 0 the history says nothing about the rule.
+    /// Responses or sessions that could have shown the anomaly. If 0, the rule was not tested.
     #[serde(rename = "looked_at")]
     pub checked: u64,
-    /// How often it happened within the limit; `None` when nothing was checked, and for a rule without a time
-    /// limit.
+    /// Occurrences within the bound. `None` if nothing was checked or the rule has no time bound.
     pub within: Option<u64>,
-    /// Longest of those, in microseconds.
+    /// The longest delay within the bound.
     pub longest_us: Option<u64>,
-    /// How often it happened beyond the limit.
+    /// Occurrences beyond the bound.
     pub beyond: u64,
-    /// Some of these.
     pub examples: Vec<String>,
 }
 
 impl BoundedRuleStats {
-    /// Examples kept of each rule.
     pub(super) const MAX_EXAMPLES: usize = 10;
 
-    /// Counts an answer that could show it.
+    /// Counts a response that could have shown the anomaly.
     pub(super) fn record_check(&mut self) {
         self.checked += 1;
         self.within.get_or_insert(0);
     }
 
-    /// Counts an answer that showed it, `late` after the beginning of the limit.
+    /// Counts a tolerated anomaly, observed `delay` microseconds after the login or logout.
     pub(super) fn record_within_bound(&mut self, delay: u64) {
         *self.within.get_or_insert(0) += 1;
         self.longest_us = self.longest_us.max(Some(delay));
@@ -87,37 +83,36 @@ impl BoundedRuleStats {
 pub struct FaultValidations {
     /// Validations of issued tickets.
     pub validations: u64,
-    /// Calls without an answer.
+    /// Calls without a response.
     pub unanswered: u64,
     /// Valid tickets that were refused although no call can have used them.
     pub refused: u64,
-    /// There was no fault.
+    /// Set on the entry for the time without faults.
     #[serde(skip)]
     pub(super) fault_free: bool,
 }
 
-/// The result.
+/// The result of checking a history.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct CheckVerdict {
-    /// Whether every S rule was kept and every B rule is within its limit.
+    /// Whether all safety (S) rules hold and all bounded (B) rules are within their bounds.
     pub passed: bool,
-    /// The history.
+    /// Path of the history.
     pub file: String,
     /// Calls by kind.
     pub calls: BTreeMap<&'static str, u64>,
-    /// Calls without an answer.
+    /// Calls without a response.
     pub unknown: u64,
-    /// Tickets given out.
+    /// Tickets issued.
     pub tickets: usize,
     /// Sessions acknowledged.
     pub sessions: usize,
-    /// How often each S rule was broken; all must be 0.
+    /// Violations of each safety rule. All must be 0.
     pub safety: BTreeMap<SafetyRule, u64>,
-    /// Some examples.
     pub examples: BTreeMap<SafetyRule, Vec<String>>,
-    /// B1: sessions that were not known yet; those beyond the limit were known later.
+    /// B1: new sessions that a node recognized only later.
     pub b1: BoundedRuleStats,
-    /// B2: tickets issued after an acknowledged sign-out; sessions with one beyond the limit also break S4.
+    /// B2: tickets issued after an acknowledged logout. Beyond the bound, this also violates S4.
     pub b2: BoundedRuleStats,
     /// B3: acknowledged sessions lost.
     pub b3: BoundedRuleStats,
@@ -125,22 +120,20 @@ pub struct CheckVerdict {
     pub b4: BTreeMap<String, FaultValidations>,
     /// Some of the valid tickets that were refused.
     pub refused_examples: Vec<String>,
-    /// What is wrong, in words; empty when it passed.
+    /// Failure messages. Empty if the check passed.
     pub failures: Vec<String>,
 }
 
 impl CheckVerdict {
-    /// How often `rule` was broken.
     pub fn violation_count(&self, rule: SafetyRule) -> u64 {
         self.safety.get(&rule).copied().unwrap_or(0)
     }
 
-    /// Refused valid tickets in total.
+    /// Returns the number of valid tickets that were refused.
     pub fn false_refusals(&self) -> u64 {
         self.b4.values().map(|fault| fault.refused).sum()
     }
 
-    /// All calls.
     pub fn call_count(&self) -> u64 {
         self.calls.values().sum()
     }
@@ -200,7 +193,7 @@ impl CheckVerdict {
         self.passed = self.failures.is_empty();
     }
 
-    /// The result for people.
+    /// Formats the verdict for the terminal.
     pub fn to_text(&self) -> String {
         let calls: Vec<String> = self.calls.iter().map(|(f, n)| format!("{n} {f}")).collect();
         let mut text = format!(

@@ -1,7 +1,7 @@
-//! Finds out when there were faults.
+//! Tracks the time windows in which faults were active.
 //!
-//! Promises: a promise with a time limit counts as broken only when there was that much time
-//! without any fault. Does not: know which nodes a fault affected; any fault excuses all.
+//! A time bound is violated only if that much time passed without any fault. Faults are not
+//! attributed to nodes, so each one suspends the bounds for all nodes.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::history::FaultPhase;
 pub struct FaultWindows {
     open: BTreeMap<String, u64>,
     spans: Vec<FaultSpan>,
-    /// Latest end among this span and those before it.
+    /// For each span, the latest end of all spans up to and including it.
     max_ends: Vec<u64>,
-    /// Merges overlapping intervals.
+    /// The spans with overlaps merged.
     merged: Vec<(u64, u64)>,
 }
 
@@ -26,10 +26,10 @@ struct FaultSpan {
 }
 
 impl FaultWindows {
-    /// Takes a nemesis line.
+    /// Records the start or end of a fault.
     ///
     /// # Errors
-    /// When a fault begins twice or ends without having begun.
+    /// Fails if a fault starts twice or ends without having started.
     pub fn add(&mut self, name: &str, phase: FaultPhase, at: u64) -> Result<(), String> {
         match (phase, self.open.remove(name)) {
             (FaultPhase::Begin, None) => {
@@ -50,7 +50,7 @@ impl FaultWindows {
         }
     }
 
-    /// Called after the last line; a fault without an end lasts for ever.
+    /// Must be called after the last line. A fault without an end lasts forever.
     pub fn close(&mut self) {
         for (name, started) in std::mem::take(&mut self.open) {
             self.spans.push(FaultSpan {
@@ -71,8 +71,8 @@ impl FaultWindows {
         }
     }
 
-    /// The fault that was active at `at`, or had ended at most `after` before; if there are
-    /// several, the one that began last.
+    /// Returns the most recently started fault that was active at `at` or ended at most `grace`
+    /// earlier.
     pub fn active_at(&self, at: u64, grace: u64) -> Option<&str> {
         let count = self.spans.partition_point(|span| span.started <= at);
         for (span, max_end) in self.spans.iter().zip(&self.max_ends).take(count).rev() {
@@ -86,8 +86,8 @@ impl FaultWindows {
         None
     }
 
-    /// Whether there was, between `from` and `to`, a time without faults of more than `calm`, or of
-    /// more than `healed` after a fault.
+    /// Whether `from..to` contains a fault-free period longer than its bound: `normal` before the
+    /// first fault, and `healed` after one.
     pub fn bound_elapsed(&self, from: u64, to: u64, normal: u64, healed: u64) -> bool {
         let (mut since, mut bound) = (from, normal);
         let first = self.merged.partition_point(|(_, ended)| *ended <= from);
@@ -140,7 +140,7 @@ mod tests {
         let faults = windows(&[("cut", 100, 200), ("kill", 150, 220)]);
         assert!(!faults.bound_elapsed(50, 60, 10, 40));
         assert!(faults.bound_elapsed(50, 61, 10, 40));
-        // The limit `calm` applies before the first fault, `healed` after it.
+        // The bound `normal` applies before the first fault, and `healed` after it.
         assert!(faults.bound_elapsed(80, 120, 10, 40));
         assert!(!faults.bound_elapsed(95, 260, 10, 40));
         assert!(faults.bound_elapsed(95, 261, 10, 40));

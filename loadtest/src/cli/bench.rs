@@ -1,7 +1,5 @@
-//! `castor-loadtest bench`: its arguments.
-//!
-//! Promises: rates and counts are checked before any request is sent. Does not: measure
-//! ([`crate::bench`]).
+//! Parses and dispatches `castor-loadtest bench`. Rates and counts are validated before any request
+//! is sent.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,4 @@
-//! `castor-loadtest check`: its arguments.
-//!
-//! Promises: prints the verdict, and nothing else. Does not: judge ([`crate::check`]).
+//! `castor-loadtest check`: checks a history and prints the verdict.
 
 use std::path::PathBuf;
 

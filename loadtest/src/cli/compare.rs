@@ -1,7 +1,7 @@
-//! `castor-loadtest compare`: compares the events of a simulated population with the server's audit
-//! record.
+//! `castor-loadtest compare`: compares the event counts of a simulation with the server's audit
+//! report.
 //!
-//! Promises: exits with 1 when they differ. Does not: send requests.
+//! Exits with 1 if they differ.
 
 use std::path::PathBuf;
 
@@ -13,7 +13,6 @@ use crate::run::{RunRecord, TableCell};
 use crate::swarm::day_record;
 use crate::swarm::scenario::read_limited;
 
-/// Largest report, in bytes.
 const MAX_AUDIT_REPORT_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Args)]

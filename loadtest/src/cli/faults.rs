@@ -1,7 +1,4 @@
-//! `castor-loadtest faults`: its arguments.
-//!
-//! Promises: rates are checked before any request is sent. Does not: inject faults
-//! ([`crate::faults`]).
+//! Parses and dispatches `castor-loadtest faults`. Rates are validated before any request is sent.
 
 use std::path::PathBuf;
 use std::time::Duration;

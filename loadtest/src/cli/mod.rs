@@ -1,12 +1,8 @@
-//! Arguments and exit codes: 0 when everything was right, 1 when something was wrong, 2 for wrong
-//! usage or files, 3 when the server was not ready for the run.
+//! The command-line interface.
 //!
-//! The modules: [`mod@bench`], [`faults`] (and [`site`], its other form), [`check`], [`swarm`] and
-//! [`trials`], [`compare`], [`side_by_side`] and [`report`]; [`output`] prints and writes the record of
-//! every run, [`parsers`] parses durations.
-//!
-//! Promises: standard output has only the result; progress goes to standard error. Does not:
-//! measure.
+//! Results go to standard output and progress to standard error. The exit code is 0 if the run
+//! passed, 1 if it failed, 2 for invalid arguments or files, and 3 if the server was not ready for
+//! the run.
 
 mod bench;
 mod check;
@@ -38,7 +34,7 @@ use crate::stop::StopSignal;
 use crate::{clock, progress::print_status};
 use output::OutputArgs;
 
-/// Where castor demo puts the description of its cluster.
+/// Where `castor demo` writes its cluster description.
 const DEFAULT_CLUSTER_FILE: &str = "castor-demo/cluster.json";
 
 /// Generates load on a CAS cluster, optionally injects faults, and verifies every response.
@@ -172,7 +168,7 @@ fn open_cluster(common: &CommonArgs) -> anyhow::Result<(Harness, RunEnvironment)
     open_server(common, &selection)
 }
 
-/// As [`open_cluster`], of the server that `whom` says.
+/// Like [`open_cluster`], for an explicitly selected server.
 fn open_server(
     common: &CommonArgs,
     selection: &ServerSelection,
@@ -207,7 +203,7 @@ fn report_outcome<D: BenchDetails>(
     Ok(record.verdict.passed())
 }
 
-/// Records the calls of `lab` in `file`, if there is one.
+/// Starts recording calls if `file` is given.
 fn start_history(
     harness: &mut Harness,
     file: Option<&Path>,

@@ -1,7 +1,7 @@
-//! `--json`, `--html`, `--markdown`: the output of every command.
+//! The `--json`, `--html` and `--markdown` flags.
 //!
-//! Promises: prints the summary and tries to write every file, even when one of them fails; that is
-//! then an error. Does not: measure.
+//! If one file cannot be written, the summary and the other files are still produced before the
+//! error is returned.
 
 use std::path::{Path, PathBuf};
 
@@ -41,13 +41,13 @@ pub(super) struct HistoryOutputArgs {
 }
 
 impl HistoryOutputArgs {
-    /// Starts the history, when one is wanted.
+    /// Starts recording a history if `--history` was given.
     pub(super) fn start(&self, harness: &mut Harness) -> anyhow::Result<Option<HistoryRecorder>> {
         super::start_history(harness, self.history.as_deref())
     }
 
-    /// Ends the history, prints the record and writes it; returns whether the run passed. When one
-    /// file cannot be written, the others still are, and the result is shown.
+    /// Outputs the record and closes the history, even if one of these fails. Returns whether the
+    /// run passed.
     pub(super) fn finish(
         &self,
         run: &RunRecord,
@@ -60,21 +60,18 @@ impl HistoryOutputArgs {
 }
 
 impl OutputArgs {
-    /// Whether standard output is to be JSON.
     pub(super) fn prints_json(&self) -> bool {
         self.json.as_deref() == Some(Path::new("-"))
     }
 
-    /// The file of the record, when one is to be written.
     pub(super) fn record_file(&self) -> Option<&Path> {
         self.json.as_deref().filter(|file| *file != Path::new("-"))
     }
 
-    /// Prints the summary, or the record if JSON was requested, and writes the files. Returns
-    /// whether the run passed.
+    /// Prints the summary or the JSON record and writes the files. Returns whether the run passed.
     ///
     /// # Errors
-    /// When a file cannot be written; the others are.
+    /// Fails if a file cannot be written.
     pub(super) fn finish(&self, run: &RunRecord) -> anyhow::Result<bool> {
         if self.prints_json() {
             println!("{}", serde_json::to_string_pretty(run)?);
@@ -86,10 +83,10 @@ impl OutputArgs {
         Ok(run.verdict.passed())
     }
 
-    /// Writes the files.
+    /// Writes the requested files.
     ///
     /// # Errors
-    /// When one cannot be written; the others are.
+    /// Fails, after trying all of them, if any cannot be written.
     pub(super) fn write(&self, run: &RunRecord) -> anyhow::Result<()> {
         let runs = std::slice::from_ref(run);
         let mut errors = Vec::new();

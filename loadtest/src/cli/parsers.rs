@@ -1,31 +1,27 @@
-//! Parses option values that several commands have: durations as people write them (`500ms`, `15s`, `2m`, `8h`), and
-//! counts.
-//!
-//! Promises: a number without a unit is refused, because its meaning is unknown. Does not: parse
-//! fractions.
+//! Value parsers that several commands share.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::builder::TypedValueParser;
 
-/// Reads whole seconds in `range`.
+/// Parses whole seconds within `range`.
 pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = Duration> {
     clap::value_parser!(u64)
         .range(range)
         .map(Duration::from_secs)
 }
 
-/// Reads a number of sessions to sign in.
+/// Parses a number of sessions.
 pub(crate) fn sessions() -> impl TypedValueParser<Value = usize> {
     let range = clap::value_parser!(u32).range(1..=50_000);
     range.map(|count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// Reads a duration.
+/// Parses a whole number with a unit, such as `500ms`, `15s`, `2m` or `8h`.
 ///
 /// # Errors
-/// The expected format.
+/// Returns a description of the expected format. A number without a unit is rejected as ambiguous.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let end = text
         .find(|c: char| !c.is_ascii_digit())

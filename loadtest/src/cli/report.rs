@@ -1,6 +1,4 @@
-//! `castor-loadtest report`: its arguments.
-//!
-//! Promises: every record is read before anything is written. Does not: draw ([`crate::report`]).
+//! `castor-loadtest report`: renders run records. All records are read before anything is written.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +11,6 @@ use crate::report;
 use crate::run::RunRecord;
 use crate::run::file::write_atomically;
 
-/// Records on one page.
 const MAX_RUNS_PER_PAGE: usize = 100;
 
 #[derive(Debug, Args)]

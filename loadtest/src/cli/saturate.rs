@@ -1,8 +1,8 @@
-//! `castor-loadtest bench saturate|ceiling|logins|factors|tokens|growth|constant`: their arguments.
+//! The commands `bench saturate`, `ceiling`, `logins`, `factors`, `tokens`, `growth` and
+//! `constant`.
 //!
-//! Promises: no foreign server gets load by mistake: a server that is not on loopback needs
-//! `--i-own-this-target`; the record is written even when the run was interrupted. Does not:
-//! measure ([`crate::bench`]).
+//! A server that is not on loopback requires `--i-own-this-target`. The record is written even if
+//! the run is interrupted.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ pub(super) struct SaturateArgs {
 }
 
 impl SaturateArgs {
-    /// The server: a URL needs no description of a cluster, unless one is named.
+    /// With `--url`, the cluster file is used only if it was named explicitly.
     fn server_selection(&self) -> anyhow::Result<ServerSelection> {
         let common = &self.load.common;
         let is_explicit = common.cluster != Path::new(DEFAULT_CLUSTER_FILE);
@@ -126,8 +126,8 @@ fn open_context(load: &LoadArgs) -> anyhow::Result<BenchContext> {
     })
 }
 
-/// This program, the nodes that run on this machine, and the nginx of a demo whose files are next to
-/// its description.
+/// Returns groups for this process, the local nodes, and the demo's nginx if its files are next to
+/// the cluster file.
 fn process_groups(harness: &Harness, cluster: Option<&Path>) -> Vec<ProcessGroup> {
     let mut groups = vec![usage::generator_group()];
     let servers = ProcessGroup::new("servers", harness.cluster.nodes.iter().map(|node| node.pid));
@@ -197,7 +197,8 @@ impl GrowthArgs {
         self.settings.namespaces
     }
 
-    /// Runs it outside any async runtime: a new thread is in the network namespace of the thread that started it.
+    /// Must be called outside an async runtime, because threads inherit the network namespace of
+    /// their creator.
     pub(super) fn run_in_namespaces(&self) -> anyhow::Result<bool> {
         self.validate()?;
         let (settings, environment) = (&self.settings, detect_environment());
@@ -231,7 +232,7 @@ pub(super) async fn constant(arguments: ConstantArgs) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// The environment of a bench without random choices. Every record has a seed.
+/// Every record has a seed, even if its benchmark makes no random choices.
 fn detect_environment() -> RunEnvironment {
     RunEnvironment::detect(clock::fresh_seed())
 }

@@ -1,6 +1,6 @@
 //! `castor-loadtest side-by-side`: compares two servers before a migration.
 //!
-//! Promises: exits with 1 when an application would notice a difference. Does not: produce load.
+//! Exits with 1 if a service would notice a difference.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,6 @@ use crate::side_by_side::{VisitComparison, compare};
 use crate::swarm::accounts::TestAccount;
 use crate::swarm::scenario::read_limited;
 
-/// Largest list of applications, in bytes and in lines.
 const MAX_LIST_BYTES: u64 = 1 << 20;
 const MAX_SERVICES: usize = 10_000;
 
@@ -90,7 +89,7 @@ impl SideBySideArgs {
                 ca: ca.cloned(),
                 accounts: Some(self.accounts.clone()),
             },
-            // One request at a time is no load.
+            // Sequential requests cause no significant load, so no confirmation is needed.
             ownership_confirmed: true,
             ..ServerSelection::default()
         };
@@ -154,7 +153,7 @@ fn format_comparisons(comparisons: &[VisitComparison]) -> String {
         .filter(|comparison| comparison.differences.is_empty())
         .count();
     text.push_str(&format!("{same} of {} the same\n", comparisons.len()));
-    // Servers choose most of this text, which must not change the terminal.
+    // Most of this text comes from the servers and must not control the terminal.
     let sanitize = |c: char| {
         if c.is_control() && c != '\n' {
             char::REPLACEMENT_CHARACTER

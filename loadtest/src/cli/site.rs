@@ -1,7 +1,7 @@
-//! `castor-loadtest faults NAME...`: its arguments, and the creation and removal of the hosts.
+//! `castor-loadtest faults NAME...`: sets up the virtual hosts and runs the named faults.
 //!
-//! Promises: hosts are created before the first thread starts and removed after the last one has
-//! ended, even after an interrupt. Does not: inject faults ([`crate::nemesis`]).
+//! The hosts are created before the first thread starts and removed after the last one exits, even
+//! after an interrupt.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -58,8 +58,8 @@ impl SiteArgs {
     }
 }
 
-/// Runs it outside any async runtime: a new thread is in the network namespace of the thread that
-/// started it.
+/// Must be called outside an async runtime, because threads inherit the network namespace of their
+/// creator.
 pub(super) fn run(arguments: &SiteArgs, output: &OutputArgs) -> anyhow::Result<bool> {
     let plan = arguments.plan().map_err(super::UsageError)?;
     let seed = plan.seed.unwrap_or_default();
@@ -90,7 +90,7 @@ pub(super) fn run(arguments: &SiteArgs, output: &OutputArgs) -> anyhow::Result<b
     output_report(&report, completion, duration, output)
 }
 
-/// The results so far are shown even when the run was not completed.
+/// Outputs the results so far, even if the run did not complete.
 fn output_report(
     report: &NemesisReport,
     completion: anyhow::Result<RunCompletion>,
@@ -120,7 +120,7 @@ fn output_report(
     Ok(report.passed)
 }
 
-/// The folder of this run.
+/// The working directory of a run, removed on drop.
 pub(super) struct SiteDir(PathBuf);
 
 impl SiteDir {
@@ -136,7 +136,8 @@ impl SiteDir {
     }
 }
 
-/// nginx's workers run as `nobody` and must be able to enter the folder; keys have their own modes.
+/// The nginx workers run as `nobody` and must be able to enter the directory. Key files have their
+/// own modes.
 fn restrict_permissions(path: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let mode = std::fs::Permissions::from_mode(0o711);

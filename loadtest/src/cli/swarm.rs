@@ -1,7 +1,5 @@
-//! `castor-loadtest swarm`: its arguments.
-//!
-//! Promises: arguments replace the values of the scenario and are checked in the same way. Does
-//! not: run users.
+//! `castor-loadtest swarm`: runs a scenario. Flags override the scenario's values and are validated
+//! in the same way.
 
 use anyhow::bail;
 use clap::Args;
@@ -108,12 +106,11 @@ pub(super) async fn run(arguments: SwarmArgs) -> anyhow::Result<bool> {
         .finish(&record::build(&outcome, environment), history)
 }
 
-/// The target, if the files can be used and it may get load.
+/// Opens the target, reporting any failure as a usage error.
 pub(super) fn open_target(options: &SwarmTargetArgs, services: u16) -> anyhow::Result<SwarmTarget> {
     Ok(SwarmTarget::open(options, usize::from(services)).map_err(UsageError)?)
 }
 
-/// A time scale in range.
 pub(super) fn check_time_scale(scale: f64) -> anyhow::Result<f64> {
     if scale.is_finite() && (0.01..=10_000.0).contains(&scale) {
         return Ok(scale);

@@ -1,6 +1,4 @@
-//! `castor-loadtest trials`: its arguments.
-//!
-//! Promises: accepts only the trials of the publication, each at most once. Does not: run users.
+//! `castor-loadtest trials`: runs the selected published trials, each at most once.
 
 use anyhow::bail;
 use clap::Args;

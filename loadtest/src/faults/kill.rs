@@ -1,7 +1,6 @@
-//! `faults kill`: each node in turn is killed under load and started again, then all but one.
+//! `faults kill`: kills and restarts each node in turn, and then all nodes but one.
 //!
-//! Promises: the next step begins when the started node is ready; at the end all nodes run.
-//! Does not: restart a node it did not kill.
+//! Each step waits until the restarted nodes are ready, so all nodes are running at the end.
 
 use std::time::Duration;
 
@@ -15,13 +14,13 @@ use crate::environment::RunEnvironment;
 use crate::harness::Harness;
 use crate::history::FaultPhase;
 
-/// Longest wait for a first sign-in before the step has failed.
+/// How long a step waits for the first successful login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the plan.
+/// Runs the test.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run, or a node cannot be killed or started.
+/// Fails if the cluster is unhealthy at the start, or a node cannot be killed or restarted.
 pub async fn run(
     harness: &Harness,
     plan: &FaultOptions,

@@ -1,8 +1,8 @@
-//! The constant load during faults: pairs and sign-ins through the front door.
+//! The CAS load that runs through the reverse proxy during faults.
 //!
-//! Promises: open loop at a fixed rate; every acknowledged sign-in is remembered and checked later;
-//! the results of clients are collected per interval ([`BackgroundLoad::take_window`]). Does not: keep more than
-//! [`MAX_SESSIONS`] sessions.
+//! Logins and pairs of ticket request and validation run in an open loop at fixed rates.
+//! Acknowledged sessions are kept for later checks. Results are collected per interval with
+//! [`Load::window`].
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -25,17 +25,16 @@ use crate::schedule::{RequestSchedule, ScheduleSlot};
 use crate::verify::{self, FailureKind, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate};
 
-/// Most sessions remembered; further sign-ins are judged but not checked later.
+/// Further logins are verified, but their sessions are not checked later.
 const MAX_SESSIONS: usize = 100_000;
-/// Workers of each kind: enough to keep the rate even when each request takes its whole time-out.
+/// Enough workers to keep the rate even if every request times out.
 const PAIR_WORKERS: usize = 256;
 const LOGIN_WORKERS: usize = 64;
 
-/// Rate of attempts at what must not work. They are made only when a history is written, because
-/// only there they are judged.
+/// The rate of requests that must fail. They are sent only with a history, because only the history
+/// checker evaluates them.
 const PROBES_PER_SECOND: f64 = 2.0;
-/// Time after which a ticket has certainly expired: ten seconds, the tolerance of clocks, and a
-/// little more.
+/// The ticket lifetime of ten seconds, plus clock tolerance and a margin.
 const EXPIRED_TICKET_AGE: Duration = Duration::from_millis(12_500);
 
 /// A running load.
@@ -55,18 +54,17 @@ struct LoadState {
     timeline: Arc<FaultTimeline>,
 }
 
-/// The results of clients in one interval.
+/// The results that clients observed in one interval.
 #[derive(Debug, Default, Serialize)]
 pub struct LoadWindow {
-    /// Judged answers.
     pub tally: ResponseTally,
-    /// Pairs with right answers.
+    /// Successful pairs.
     pub pairs: u64,
-    /// Successful sign-ins.
+    /// Successful logins.
     pub sign_ins: u64,
-    /// Time of a pair, from the moment it was due.
+    /// Pair latency, measured from the scheduled start.
     pub pair_time: LatencyHistogram,
-    /// Times at which failed sign-ins began.
+    /// Start times of failed logins.
     #[serde(skip)]
     pub failed_logins: Vec<Instant>,
     /// What users noticed, and when.
@@ -75,7 +73,7 @@ pub struct LoadWindow {
 }
 
 impl LoadWindow {
-    /// Adds the results at another front door.
+    /// Adds the results from another proxy.
     pub fn merge(&mut self, other: Self) {
         self.tally.merge(other.tally);
         self.pairs += other.pairs;
@@ -132,17 +130,16 @@ impl BackgroundLoad {
         }
     }
 
-    /// The results since the last call.
+    /// Returns the results since the previous call.
     pub fn take_window(&self) -> LoadWindow {
         std::mem::take(&mut *lock(&self.shared.window))
     }
 
-    /// The course of the run so far.
     pub fn timeline(&self) -> Arc<FaultTimeline> {
         Arc::clone(&self.shared.timeline)
     }
 
-    /// Notes the beginning or end of a fault in the history and in the course.
+    /// Records the start or end of a fault in the history and the timeline.
     pub fn mark_fault(&self, fault: &str, phase: FaultPhase) {
         self.shared.harness.history.mark_fault(fault, phase);
         self.shared.timeline.mark_fault(fault, phase);
@@ -153,13 +150,12 @@ impl BackgroundLoad {
         lock(&self.shared.sessions).clone()
     }
 
-    /// Sends no further requests.
     pub fn stop_sending(&self) {
         self.shared.pairs.stop();
         self.shared.logins.stop();
     }
 
-    /// Ends the load; requests under way are finished.
+    /// Stops the load, waits for requests in flight, and returns the last window.
     pub async fn stop(mut self) -> LoadWindow {
         self.stop_sending();
         if let Some(probes) = self.probes.take() {

@@ -1,10 +1,8 @@
-//! Faults under load: kills, stops and restarts processes while people sign in and visit
-//! applications through the front door.
+//! Kills, pauses and restarts the processes of a running cluster under load.
 //!
-//! Promises: every acknowledged session is checked after every step, on every node that is up; a
-//! run fails when a session was lost, an answer was false, or new sign-ins did not work in time. A
-//! ticket may be refused only when a majority of its nodes was killed. Does not: inject faults into
-//! the network ([`crate::mark_fault`]).
+//! After each step, every acknowledged session is checked on every live node. A run fails if a
+//! session is lost, a response is incorrect, or logins do not recover in time. Valid tickets may be
+//! refused only when a quorum was lost. For network faults, see [`crate::mark_fault`].
 
 pub mod kill;
 pub mod load;
@@ -28,9 +26,8 @@ use crate::clock;
 use crate::harness::Harness;
 use crate::virtual_user::{LoginResponse, VirtualUser};
 
-/// Time after a loss by which new sign-ins must work.
+/// Logins must work again this soon after a node fails.
 pub const MAX_LOGIN_OUTAGE: Duration = Duration::from_secs(3);
-/// Pause between two probes of a condition.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What every fault run needs to know.
@@ -59,8 +56,7 @@ pub struct FaultOptions {
     pub seed: u64,
 }
 
-/// Time from `since` until a sign-in that began later was acknowledged; `None` when that did not
-/// happen within `bound`.
+/// Returns the time from `since` until a new login succeeds, or `None` on timeout.
 pub(crate) async fn time_to_first_login(
     harness: &Harness,
     since: Instant,
@@ -70,7 +66,7 @@ pub(crate) async fn time_to_first_login(
     let deadline = since + timeout;
     loop {
         let harness = harness.clone();
-        // Attempts overlap, so that one that hangs at a dead node does not hide that others work.
+        // Attempts overlap, so that one hanging at a dead node does not delay the result.
         attempts.spawn(async move {
             let mut user = VirtualUser::new(&harness);
             harness.try_login(&mut user).await
@@ -88,7 +84,7 @@ pub(crate) async fn time_to_first_login(
     }
 }
 
-/// Time until `ops_url`/ready answers 200; `None` when it does not within `bound`.
+/// Returns the time until `/ready` responds with 200, or `None` on timeout.
 pub(crate) async fn wait_until_ready(
     harness: &Harness,
     ops_url: &str,

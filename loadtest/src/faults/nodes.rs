@@ -1,8 +1,7 @@
-//! The processes of the nodes: signals, restart, readiness.
+//! Signals and restarts the processes of a running cluster.
 //!
-//! Promises: a signal goes only to a process whose command line has that node's configuration file,
-//! so that another program with a reused process id is never hit; a stopped node continues when its
-//! guard is dropped. Does not: know why a process ended.
+//! Process ids can be reused, so a process is signaled only if its command line names the node's
+//! configuration file.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,12 +15,12 @@ use super::wait_until_ready;
 use crate::cluster::NodeInfo;
 use crate::harness::Harness;
 
-/// What is known of a node's process.
+/// The process of one node.
 #[derive(Debug, Clone)]
 pub struct NodeProcess {
     /// The node as the cluster file describes it.
     pub node: NodeInfo,
-    /// The present process id.
+    /// The current process id, which changes on restart.
     pub pid: u32,
 }
 
@@ -29,7 +28,7 @@ impl NodeProcess {
     /// Finds the process of `node`.
     ///
     /// # Errors
-    /// When the process id does not belong to that node, with what to do.
+    /// Fails if the recorded process id does not belong to the node.
     pub fn find(node: &NodeInfo) -> anyhow::Result<Self> {
         let process = Self {
             node: node.clone(),
@@ -73,27 +72,27 @@ impl NodeProcess {
         kill_process(pid, signal).with_context(|| format!("signal to {}", self.node.name))
     }
 
-    /// `kill -9`.
+    /// Sends SIGKILL.
     ///
     /// # Errors
-    /// When the process is not that node's.
+    /// Fails if the process id no longer belongs to the node.
     pub fn kill(&self) -> anyhow::Result<()> {
         self.signal(Signal::KILL)
     }
 
-    /// SIGSTOP; the node runs on when the guard is dropped.
+    /// Sends SIGSTOP. The node resumes when the guard is dropped.
     ///
     /// # Errors
-    /// When the process is not that node's.
+    /// Fails if the process id no longer belongs to the node.
     pub fn pause(&self) -> anyhow::Result<PauseGuard<'_>> {
         self.signal(Signal::STOP)?;
         Ok(PauseGuard { process: self })
     }
 
-    /// Starts the node again and waits until it is ready; the time that took.
+    /// Restarts the node and returns the time until it was ready.
     ///
     /// # Errors
-    /// When it cannot be started or is not ready within `bound`; the error names the log.
+    /// Fails if the node does not start or is not ready within `timeout`.
     pub async fn restart(
         &mut self,
         harness: &Harness,
@@ -111,10 +110,10 @@ impl NodeProcess {
         }
     }
 
-    /// Starts the node again; its log.
+    /// Starts the node and returns the path of its log.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn spawn(&mut self, castor: &Path) -> anyhow::Result<PathBuf> {
         let config = self.config()?.to_owned();
         let log = config.with_extension("restart.log");
@@ -145,7 +144,7 @@ impl NodeProcess {
     }
 }
 
-/// A node that does not run until this is dropped.
+/// Sends SIGCONT to a paused node on drop.
 #[derive(Debug)]
 pub struct PauseGuard<'a> {
     process: &'a NodeProcess,

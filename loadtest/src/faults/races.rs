@@ -1,9 +1,8 @@
-//! Races during faults: the same ticket at two nodes at the same moment.
+//! Validates the same ticket at two nodes simultaneously while faults are injected.
 //!
-//! Promises: open loop at a fixed rate; each node issues in turn and each pair of nodes races in turn;
-//! the connections are open before the requests are released; every race is counted by its result, and
-//! by whether the fault excuses that neither request was accepted. Does not: judge. Nothing excuses
-//! two accepted requests; the history shows them, too.
+//! Races run in an open loop and cycle through all issuers and pairs of nodes. A race may end
+//! without a winner if the fault affects one of its nodes, but must never have two winners. This
+//! module only counts the results.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -33,16 +32,15 @@ pub struct RaceCounts {
     pub accepted_twice: u64,
     /// Both were refused, although no other request had the ticket.
     pub refused: u64,
-    /// None was accepted, and at least one had no answer or 5xx.
+    /// Neither was accepted, and at least one got a 5xx or no response.
     pub undecided: u64,
     /// There was no ticket, or no connection to one of the nodes.
     #[serde(rename = "not_begun")]
     pub not_started: u64,
-    /// Races in which one request had to be accepted: without a fault, or between nodes that it does
-    /// not affect.
+    /// Races that needed a winner, because no active fault affected their nodes.
     #[serde(rename = "due")]
     pub required: u64,
-    /// Undecided races and those that could not begin, among these.
+    /// Required races that were undecided or did not start.
     #[serde(rename = "unexcused")]
     pub required_failures: u64,
 }
@@ -64,8 +62,8 @@ struct RaceState {
 }
 
 impl RaceLoad {
-    /// Starts this many races a second, with tickets of these people; a later fault affects these
-    /// nodes.
+    /// Starts racing tickets of `users`. `affected_nodes` are the nodes that the coming fault will
+    /// affect.
     pub fn start(
         harness: &Harness,
         per_second: f64,
@@ -96,12 +94,11 @@ impl RaceLoad {
         Self { shared, workers }
     }
 
-    /// Sets whether the fault is active.
     pub fn set_fault_active(&self, active: bool) {
         self.shared.fault_active.store(active, Ordering::Relaxed);
     }
 
-    /// Ends the races; those under way are finished.
+    /// Stops the load and waits for the races in flight.
     pub async fn stop(mut self) -> RaceCounts {
         self.shared.schedule.stop();
         while self.workers.join_next().await.is_some() {}
@@ -111,7 +108,8 @@ impl RaceLoad {
 
 /// The nodes of race `index` among `nodes`: the issuer, and the two that validate.
 fn race_nodes(index: u64, nodes: usize) -> [usize; 3] {
-    // Thirty nodes have 26,100 different races. Steps of a prime reach each of them, and a short run gets a mixture.
+    // Thirty nodes allow 26,100 combinations. A prime stride reaches all of them and spreads out a
+    // short run.
     let index = usize::try_from(index.wrapping_mul(7_919)).unwrap_or(0);
     let (issuer, round) = (index % nodes, index / nodes);
     let first = round % nodes;
@@ -149,7 +147,7 @@ impl RaceState {
 }
 
 impl RaceCounts {
-    /// Counts a race with its two answers, if it began.
+    /// `responses` is `None` if the race did not start.
     fn record(&mut self, responses: Option<&[ValidationResponse]>, may_fail: bool) {
         let before = self.undecided + self.not_started;
         let valid =

@@ -1,11 +1,12 @@
-//! `faults refill`: kills a node under load and starts it again; it must then hold every session in
-//! time. The node fills itself from all other nodes, from a single one, and while one of its sources
-//! dies.
+//! `faults refill`: kills and restarts nodes under load, and times their bootstrap.
 //!
-//! Promises: the time runs from just before the process is started until `/ready` answers 200, asked every 5 ms. A step
-//! fails when the node is ready before it holds the sessions that the others held at its start, or when `/status` and
-//! `castor status` did not show its progress. When every step was possible, all nodes run at the end; a run that stops
-//! with an error leaves the killed nodes dead. Does not: create the sessions (`castor demo --fill`).
+//! A node bootstraps from all other nodes, from a single one, and while one of its donors is
+//! killed. The time runs from just before the process starts until `/ready` returns 200. The test
+//! fails if the node is ready before it has all sessions, or if `/status` and `castor status` show
+//! no progress.
+//!
+//! Create the sessions beforehand with `castor demo --fill`. If the test aborts with an error,
+//! killed nodes stay down.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,35 +25,31 @@ use crate::history::FaultPhase;
 use crate::http::HttpRequest;
 use crate::progress::print_status;
 
-/// Pause between two requests to `/ready`.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Pause between two requests to `/status`.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A source is killed when the filling node has this many of its 256 shards.
+/// The donor is killed once the bootstrapping node has this many of its 256 shards.
 const KILL_DONOR_AT_SHARDS: u64 = 64;
-/// A fill that takes this long must have shown its progress.
+/// A bootstrap that takes longer must have reported progress.
 const PROGRESS_REQUIRED_AFTER: Duration = Duration::from_secs(1);
 
-/// The requirements for every fill.
+/// The parameters of the bootstrap test.
 #[derive(Debug, Clone, Copy)]
 pub struct BootstrapLimits {
     /// Longest time from the start of the process until it is ready.
     pub max_duration: Duration,
-    /// Fills from all other nodes.
+    /// How often a node bootstraps from all other nodes.
     pub repetitions: u32,
 }
 
-/// The observations during a start.
 #[derive(Default)]
 struct BootstrapResult {
     duration: Duration,
     /// Sessions that the node held when it became ready.
     sessions: u64,
-    /// Different values of the progress in `/status`.
+    /// How often the progress in `/status` advanced.
     progress_updates: usize,
-    /// Some of the output of `castor status` in that time.
+    /// The progress line of `castor status`.
     status_line: Option<String>,
-    /// Whether a source was killed in that time.
     donor_died: bool,
 }
 
@@ -61,10 +58,10 @@ struct RefillTest<'a> {
     limits: BootstrapLimits,
 }
 
-/// Runs the plan.
+/// Runs the test.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run, or a node cannot be killed or started.
+/// Fails if the cluster is unhealthy at the start, or a node cannot be killed or restarted.
 pub async fn run(
     harness: &Harness,
     plan: &FaultOptions,
@@ -97,7 +94,8 @@ impl RefillTest<'_> {
         if stop.is_set() {
             return Ok(());
         }
-        // All except the first: the next one has a single source, the others have more and more.
+        // Kill all nodes but the first, so that each restart has one more donor than the previous
+        // one.
         let others: Vec<usize> = (1..=last).rev().collect();
         self.kill(&others).await?;
         for (started, index) in others.iter().enumerate() {
@@ -178,7 +176,7 @@ impl RefillTest<'_> {
             .session_count(index)
             .await
             .context("a ready node does not report its number of sessions")?;
-        // Sessions that were signed out meanwhile are missing in both.
+        // Allow for sessions that were logged out in the meantime.
         let expected = expected.min(self.session_count(0).await.unwrap_or(expected));
         print_status(&format!(
             "{} ready after {} ms with {} of {expected} sessions; {}",
@@ -202,7 +200,7 @@ impl RefillTest<'_> {
         Ok(result)
     }
 
-    /// Shards and entries, as the filling node reports them.
+    /// Returns the shards and entries that a bootstrapping node has received.
     async fn progress(&self, node: &NodeInfo) -> (u64, u64) {
         let status = fetch_status(self.runner.harness, node)
             .await
@@ -211,7 +209,6 @@ impl RefillTest<'_> {
         (number("shards"), number("entries"))
     }
 
-    /// Sessions at a node.
     async fn session_count(&self, index: usize) -> Option<u64> {
         let status = fetch_status(self.runner.harness, &self.runner.processes[index].node).await?;
         status["tickets"]["tgt"].as_u64()
@@ -263,7 +260,7 @@ async fn fetch_status(harness: &Harness, node: &NodeInfo) -> Option<Value> {
     serde_json::from_slice(&response.body).ok()
 }
 
-/// The line of `castor status` about a node that fills itself.
+/// Returns the bootstrap progress line of `castor status`.
 async fn read_status_line(castor: &Path, node: &NodeInfo) -> Option<String> {
     let mut command = tokio::process::Command::new(castor);
     command

@@ -1,7 +1,4 @@
-//! The report of a fault run, and its record.
-//!
-//! Promises: both contain every figure that the verdict is based on. Does not: judge; the steps are
-//! already judged.
+//! Evaluates the steps of a fault run and builds its report.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,27 +17,27 @@ use crate::run::file::write_atomically;
 use crate::run::{ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict, TableCell};
 use crate::verify::{FailureKind, ResponseTally};
 
-/// How many answers may be missing or refused in a step.
+/// How many requests may fail or be refused in a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorBudget {
-    /// None: there is no fault.
+    /// No request may fail.
     #[serde(rename = "nothing")]
     NoFault,
-    /// At most [`MINORITY_PERCENT`]: less than half of the nodes do not answer.
+    /// Up to [`MINORITY_PERCENT`], while fewer than half of the nodes are down.
     Minority,
-    /// At most [`MAJORITY_PERCENT`]: half of the nodes or more were killed, and no ticket can be
-    /// decided until the others have noticed. Valid tickets may be refused, too.
+    /// Up to [`MAJORITY_PERCENT`], after half of the nodes or more were killed. No ticket can be
+    /// decided until the survivors detect this, and valid tickets may be refused.
     Majority,
 }
 
-/// Most answers, in percent, that may be missing while a minority of the nodes is gone.
+/// The error budget while a minority of the nodes is down.
 pub const MINORITY_PERCENT: u64 = 5;
-/// Most answers, in percent, that may be missing or refused after a majority was killed.
+/// The error budget after the loss of a quorum.
 pub const MAJORITY_PERCENT: u64 = 50;
 
 impl ErrorBudget {
-    /// Percent of all answers.
+    /// Returns the budget as a percentage of all requests.
     pub fn percent(self) -> u64 {
         match self {
             Self::NoFault => 0,
@@ -55,34 +52,32 @@ impl ErrorBudget {
 pub struct FaultStep {
     /// The fault.
     pub name: String,
-    /// Milliseconds until a sign-in that began after the fault was acknowledged.
+    /// Time from the fault to the first successful login that started after it.
     pub sign_in_after_ms: Option<u64>,
-    /// Milliseconds after the fault at which the last failing sign-in of the load began; 0 when
-    /// none failed.
+    /// Time from the fault to the start of the last failed login, or 0 if none failed.
     pub sign_ins_failed_until_ms: u64,
     /// Milliseconds until the started node was ready.
     pub ready_after_ms: Option<u64>,
-    /// The results of clients.
+    /// What clients observed during the step.
     #[serde(rename = "seen")]
     pub window: LoadWindow,
     /// Sessions checked at the end of the step.
     #[serde(rename = "checked")]
     pub session_check: SessionCheck,
-    /// Readiness probes of the nodes that were not touched.
+    /// Readiness probes of the unaffected nodes.
     pub ready_probes: u64,
-    /// Probes without the answer 200.
+    /// Probes that did not return 200.
     pub ready_failures: u64,
-    /// The allowance of this step.
     #[serde(rename = "allowed")]
     pub budget: ErrorBudget,
-    /// Whether untouched nodes had to be asked for their readiness.
+    /// Whether the step requires readiness probes.
     pub probed: bool,
-    /// What went wrong, in words; empty when the step passed.
+    /// Failure messages. Empty if the step passed.
     pub failures: Vec<String>,
 }
 
 impl FaultStep {
-    /// A step with what is known at its end.
+    /// Creates a step that has not been evaluated yet.
     pub fn new(name: impl Into<String>, window: LoadWindow, session_check: SessionCheck) -> Self {
         Self {
             name: name.into(),
@@ -99,8 +94,8 @@ impl FaultStep {
         }
     }
 
-    /// Notes when sign-ins worked again after a loss at `since`; they must within
-    /// [`MAX_LOGIN_OUTAGE`].
+    /// Records when logins recovered from a fault at `since`. The step fails if this took longer
+    /// than [`MAX_LOGIN_OUTAGE`].
     pub fn record_login_recovery(&mut self, since: Instant, first: Option<Duration>) {
         self.sign_in_after_ms = first.map(millis);
         let last = self.window.failed_logins.iter().max();
@@ -150,8 +145,7 @@ impl FaultStep {
         self
     }
 
-    /// A cluster that answers nothing gives no false answer either, so some requests must have
-    /// succeeded.
+    /// Requires successful requests, because a cluster that never responds would otherwise pass.
     fn check_availability(&mut self) {
         if self.window.pairs == 0 {
             self.failures
@@ -171,7 +165,7 @@ impl FaultStep {
     }
 }
 
-/// A whole run.
+/// The results of a fault run.
 #[derive(Debug, Serialize)]
 pub struct FaultReport {
     /// Name of the run.
@@ -180,21 +174,17 @@ pub struct FaultReport {
     pub passed: bool,
     /// Pairs per second of the load.
     pub pairs_per_second: f64,
-    /// The environment of the run.
+    /// Logins per second of the load.
     pub sign_ins_per_second: f64,
-    /// The steps in their order.
     pub steps: Vec<FaultStep>,
-    /// Where and how.
     pub environment: RunEnvironment,
-    /// How it ended.
     pub ended: RunCompletion,
-    /// How it went over time.
     #[serde(skip)]
     timeline: Arc<FaultTimeline>,
 }
 
 impl FaultReport {
-    /// Puts the steps together, with how it went over time; the load has ended.
+    /// Builds the report after the load has stopped.
     pub fn new(
         run: &'static str,
         plan: &FaultOptions,
@@ -214,12 +204,10 @@ impl FaultReport {
         }
     }
 
-    /// The report for people.
     pub fn markdown(&self) -> String {
         report::render_markdown(&[self.to_record()])
     }
 
-    /// The record of the run.
     pub fn to_record(&self) -> RunRecord {
         let title = match self.run {
             "faults kill" => "Nodes killed and started again under load",
@@ -248,7 +236,7 @@ impl FaultReport {
         run
     }
 
-    /// Mistakes in a step that passed are within its allowance.
+    /// Failures in a step that passed are within its error budget.
     fn verdict(&self) -> RunVerdict {
         let mut tally = ResponseTally::default();
         let mut tolerated = 0;
@@ -341,7 +329,6 @@ impl FaultReport {
     }
 }
 
-/// Whole milliseconds.
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,4 @@
-//! Shared by all runs with faults on a running cluster: the load, the processes of the nodes, and the steps so far.
-//!
-//! Promises: kills with SIGKILL, without warning; after each step, every session acknowledged so far is checked at the
-//! nodes that are up. Does not: choose the faults and nodes.
+//! State and steps that the fault commands for a running cluster share.
 
 use std::time::{Duration, Instant};
 
@@ -19,20 +16,19 @@ use crate::harness::Harness;
 use crate::history::FaultPhase;
 use crate::progress::print_status;
 
-/// A run under way.
+/// The load, node processes and completed steps of a fault run.
 pub(super) struct FaultRunner<'a> {
     pub(super) harness: &'a Harness,
     pub(super) plan: &'a FaultOptions,
     pub(super) load: BackgroundLoad,
     pub(super) processes: Vec<NodeProcess>,
     pub(super) steps: Vec<FaultStep>,
-    /// Which sessions were checked, in words.
+    /// Describes a session check in progress messages.
     pub(super) describe_scope: fn(&SessionCheck) -> String,
 }
 
 impl<'a> FaultRunner<'a> {
-    /// Finds the processes, signs people in and starts the load; with fewer than `least` nodes, the error is `few`,
-    /// which says what to do.
+    /// Finds the node processes, creates sessions and starts the load.
     pub(super) async fn start(
         harness: &'a Harness,
         plan: &'a FaultOptions,
@@ -57,7 +53,7 @@ impl<'a> FaultRunner<'a> {
         })
     }
 
-    /// Ends the load; returns the report if all steps were `done`.
+    /// Stops the load and returns the report, or the error in `result`.
     pub(super) async fn finish(
         self,
         run: &'static str,
@@ -77,7 +73,7 @@ impl<'a> FaultRunner<'a> {
         ))
     }
 
-    /// The step before the first fault.
+    /// Measures one step without a fault.
     pub(super) async fn run_baseline(&mut self) {
         self.observe(clock::monotonic()).await;
         let check = self.check_sessions(&[]).await;
@@ -86,8 +82,8 @@ impl<'a> FaultRunner<'a> {
         );
     }
 
-    /// `kill -9` of these nodes, after which a sign-in must work within this time. Returns the name of the fault; a
-    /// caller that `goes_on` with it reports its end itself.
+    /// Sends SIGKILL to `victims` and records the step. Returns the name of the fault. With
+    /// `keep_open`, the caller must mark its end.
     pub(super) async fn kill(
         &mut self,
         victims: &[usize],
@@ -114,8 +110,7 @@ impl<'a> FaultRunner<'a> {
         Ok(nemesis)
     }
 
-    /// When half of the nodes or more are gone, tickets that they had to decide about may be
-    /// refused.
+    /// Valid tickets may be refused once half of the nodes or more are dead.
     pub(super) fn error_budget(&self, dead: usize) -> ErrorBudget {
         if dead * 2 >= self.processes.len() {
             ErrorBudget::Majority
@@ -129,7 +124,7 @@ impl<'a> FaultRunner<'a> {
         index.iter().map(name).collect::<Vec<_>>().join(" and ")
     }
 
-    /// Continues the load for a while after `since`.
+    /// Lets the load run until the observation time after `since` has passed.
     pub(super) async fn observe(&self, since: Instant) {
         clock::sleep_until(since + self.plan.observe).await;
     }
@@ -142,7 +137,6 @@ impl<'a> FaultRunner<'a> {
         sessions::check(self.harness, self.load.sessions(), &alive).await
     }
 
-    /// Prints a step and keeps it.
     pub(super) fn record_step(&mut self, step: FaultStep) {
         print_status(&format!(
             "{}: {} sessions {}, {} lost; seen by clients: {}{}",

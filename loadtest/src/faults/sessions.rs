@@ -1,8 +1,8 @@
-//! Checks that acknowledged sessions still give service tickets.
+//! Checks that acknowledged sessions still yield service tickets.
 //!
-//! Promises: every session is checked at every given node; the login form means that it is lost;
-//! after an error the check is repeated for up to [`RETRY_TIMEOUT`] and then counted as unsettled, never
-//! as alive. Does not: use the front door, where one node could answer for another.
+//! Each node is queried directly, because the proxy could let one node respond for another. A login
+//! form means that the session is lost. Errors are retried for up to [`RETRY_TIMEOUT`], after which
+//! the session is reported as unsettled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +16,20 @@ use crate::harness::Harness;
 use crate::virtual_user::VirtualUser;
 use crate::{clock, concurrent};
 
-/// How long a node that answers with errors is asked again.
+/// How long a request is retried while the node returns errors.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Sessions that are checked at the same moment.
 const CONCURRENCY: usize = 16;
 
-/// Result of a check.
+/// The result of checking all sessions.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct SessionCheck {
-    /// Nodes asked.
+    /// Names of the nodes that were checked.
     pub nodes: Vec<String>,
     /// Sessions checked.
     pub sessions: usize,
-    /// Answers with a ticket; when everything is right, sessions times nodes.
+    /// Requests that returned a ticket. Ideally sessions times nodes.
     pub alive: usize,
-    /// Answers with the login form: the session is lost at that node.
+    /// Requests that returned the login form.
     pub lost: usize,
     /// Neither a ticket nor the form within [`RETRY_TIMEOUT`].
     pub unsettled: usize,
@@ -54,7 +53,7 @@ enum SessionStatus {
     Unsettled,
 }
 
-/// Asks for every session at every one of `nodes`.
+/// Checks every session at each of `nodes`.
 pub async fn check(
     harness: &Harness,
     sessions: Vec<VirtualUser>,
@@ -76,7 +75,7 @@ pub async fn check(
             Ok(states)
         }
     });
-    // When the state of some sessions is unknown, not all are known to be alive.
+    // If a task fails, no session is counted as alive, so the check fails.
     for state in states.await.unwrap_or_default().into_iter().flatten() {
         match state {
             SessionStatus::Alive => result.alive += 1,

@@ -1,8 +1,7 @@
-//! `faults stop`: each node in turn is stopped (SIGSTOP) for some seconds and continued.
+//! `faults stop`: pauses each node in turn with SIGSTOP.
 //!
-//! Promises: in that time, and until the stopped node is ready again, `/ready` of every other node
-//! is asked every 50 ms and must always answer 200: a stopped peer must not take healthy nodes out
-//! of service. Does not: leave a node stopped, even when the run fails.
+//! A paused peer must not take healthy nodes out of service, so `/ready` of all other nodes is
+//! polled throughout and must always return 200. The paused node is resumed even if the run fails.
 
 use std::time::Duration;
 
@@ -20,10 +19,10 @@ use crate::history::FaultPhase;
 use crate::progress::print_status;
 use crate::stop::StopSignal;
 
-/// Runs the plan; each node is stopped for `stopped`.
+/// Runs the test.
 ///
 /// # Errors
-/// When the cluster is not healthy before the run, or a node does not come back.
+/// Fails if the cluster is unhealthy at the start or a node does not recover.
 pub async fn run(
     harness: &Harness,
     plan: &FaultOptions,
@@ -94,7 +93,7 @@ async fn pause_node(
     Ok(step.evaluate())
 }
 
-/// Asks nodes whether they are ready, again and again.
+/// Polls `/ready` on a set of nodes.
 struct ReadinessMonitor {
     done: StopSignal,
     workers: JoinSet<(u64, u64)>,
@@ -120,7 +119,7 @@ impl ReadinessMonitor {
         Self { done, workers }
     }
 
-    /// Probes, and those that failed.
+    /// Returns the numbers of probes and of failed probes.
     async fn stop(self) -> (u64, u64) {
         self.done.set();
         let counts = self.workers.join_all().await.into_iter();

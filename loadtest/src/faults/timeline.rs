@@ -1,7 +1,4 @@
-//! The course of a run with faults, second by second, for the plots of its record.
-//!
-//! Promises: costs a request only an addition under a lock that is needed anyway. Does not: judge;
-//! the steps do.
+//! Collects per-second statistics of a fault run for the plots in its report.
 
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -13,7 +10,7 @@ use crate::lock::lock;
 use crate::run::rates::{MAX_SECONDS, PerSecondCounter, entry_or_grow};
 use crate::run::{LineStyle, Plot, PlotMark, RunRecord};
 
-/// The events of each second.
+/// Throughput, latency and faults over time.
 #[derive(Debug)]
 pub struct FaultTimeline {
     started: Instant,
@@ -45,7 +42,7 @@ impl Default for FaultTimeline {
 }
 
 impl FaultTimeline {
-    /// A pair has ended; `took` counts from when it was due.
+    /// Records a completed pair. `latency` is measured from its scheduled start.
     pub(super) fn record_pair(&self, is_correct: bool, latency: Duration) {
         let elapsed = clock::since(self.started);
         let second = usize::try_from(elapsed.as_secs()).unwrap_or(MAX_SECONDS);
@@ -64,13 +61,12 @@ impl FaultTimeline {
         }
     }
 
-    /// Counts a sign-in.
     pub(super) fn record_login(&self) {
         let elapsed = clock::since(self.started);
         lock(&self.inner).logins.record(elapsed);
     }
 
-    /// A fault begins or ends.
+    /// Records the start or end of a fault.
     pub fn mark_fault(&self, fault: &str, phase: FaultPhase) {
         let now = clock::since(self.started).as_secs_f64();
         let mut inner = lock(&self.inner);
@@ -90,7 +86,7 @@ impl FaultTimeline {
         }
     }
 
-    /// Puts it into the record; `lasted_s` becomes the time of the load.
+    /// Adds the timeline to `run` and sets the run's duration to that of the load.
     pub fn add_to_record(&self, run: &mut RunRecord) {
         let duration = self.freeze_duration();
         let inner = lock(&self.inner);
@@ -117,12 +113,12 @@ impl FaultTimeline {
         plot
     }
 
-    /// The load has ended.
+    /// Marks the end of the load.
     pub(super) fn finish(&self) {
         self.freeze_duration();
     }
 
-    /// How long the load has run; once it has ended, or this was called, the value stays the same.
+    /// Returns the duration of the load. The first call fixes the value.
     fn freeze_duration(&self) -> Duration {
         let now = || clock::since(self.started);
         *self.duration.get_or_init(now)

@@ -1,7 +1,6 @@
-//! First visits: a person signs in for an application, which validates the ticket at once.
+//! Measures first visits: a login for a service, followed by the validation of its ticket.
 //!
-//! Promises: one visit after the other, so that the time is that of the way and not of a queue; both steps are measured
-//! apart and judged. Does not: write a history.
+//! Visits run sequentially, so latencies include no queueing. They are not recorded in the history.
 
 use std::time::{Duration, Instant};
 
@@ -19,15 +18,14 @@ use crate::virtual_user::{LoginResponse, VirtualUser, validate};
 /// The results of visits.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct VisitStats {
-    /// Judged answers.
     pub tally: ResponseTally,
-    /// From asking for the page until the ticket is there.
+    /// Time from requesting the login page to receiving the ticket.
     pub sign_in: LatencyHistogram,
     /// Validation of the ticket.
     pub validation: LatencyHistogram,
 }
 
-/// Visits applications for this long.
+/// Runs visits for `duration`.
 pub async fn measure(harness: &Harness, duration: Duration) -> VisitStats {
     let mut harness = harness.clone();
     harness.history = HistoryHandle::default();
@@ -42,7 +40,7 @@ pub async fn measure(harness: &Harness, duration: Duration) -> VisitStats {
 }
 
 impl VisitStats {
-    /// The cluster's user signs in for `service` with the password alone.
+    /// Logs the test user in for `service` with a password, and validates the ticket.
     pub(crate) async fn visit(&mut self, harness: &Harness, service: &str) {
         let started = clock::monotonic();
         let proxy_url = &harness.cluster.proxy_url;
@@ -53,7 +51,7 @@ impl VisitStats {
             .await;
     }
 
-    /// Judges the answer to a sign-in since `began`, and validates the ticket in it.
+    /// Records the response to a login that began at `started`, and validates its ticket.
     pub(crate) async fn complete_visit(
         &mut self,
         harness: &Harness,

@@ -1,14 +1,11 @@
-//! One line of a history.
-//!
-//! Promises: what is written reads back as the same; a line that cannot be read says what is wrong
-//! with it. Does not: know files.
+//! The line format of a history.
 
 use serde::{Deserialize, Serialize};
 
 /// Version of the format, in the first line.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// One line.
+/// One entry of a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryLine {
     /// The first line.
@@ -19,7 +16,6 @@ pub enum HistoryLine {
     Nemesis {
         /// The fault; beginning and end have the same name.
         name: String,
-        /// Beginning or end.
         phase: FaultPhase,
         /// Microseconds since the start.
         at: u64,
@@ -32,31 +28,30 @@ pub enum HistoryLine {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct HistoryHeader {
-    /// Names of the URLs that calls go to.
+    /// Names of the proxy and the nodes.
     #[serde(rename = "doors")]
     pub endpoints: Vec<String>,
-    /// How long a service ticket lives, in milliseconds.
+    /// Service ticket lifetime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket_life_ms: Option<u64>,
-    /// How long a session lives at most, in milliseconds.
+    /// Maximum session lifetime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_life_ms: Option<u64>,
 }
 
-/// One call.
+/// A request and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedCall {
     /// The caller: each makes one call at a time, and none after an unknown outcome.
     pub process: u64,
-    /// Door it went to: a node's name, or `front`.
+    /// A node name, or `front` for the proxy.
     pub endpoint: String,
     /// The request.
     pub op: CallOp,
-    /// Beginning, in microseconds since the start.
+    /// Microseconds since the start of the run.
     pub started: u64,
     /// End; absent when the outcome is unknown.
     pub ended: Option<u64>,
-    /// What came back.
     pub outcome: CallOutcome,
     /// Digest of the attributes a validation released.
     pub attributes: Option<String>,
@@ -65,42 +60,26 @@ pub struct RecordedCall {
 /// The kinds of requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallOp {
-    /// Sign in; `ok:SESSION`.
-    Login {
-        /// User name.
-        user: String,
-    },
+    /// Log in; `ok:SESSION`.
+    Login { user: String },
     /// Request a ticket; `ok:TICKET`, or `fail:form` when the session is unknown.
-    Issue {
-        /// The session.
-        session: String,
-        /// The service.
-        service: String,
-    },
+    Issue { session: String, service: String },
     /// Validate; `ok:USER`, `fail:CODE`.
-    Validate {
-        /// The ticket.
-        ticket: String,
-        /// The service that asks.
-        service: String,
-    },
-    /// Sign out; `ok`.
-    Logout {
-        /// The session.
-        session: String,
-    },
+    Validate { ticket: String, service: String },
+    /// Log out; `ok`.
+    Logout { session: String },
     /// Ask whether a node is ready; `ok`, `fail:STATUS`.
     Probe,
 }
 
-/// The kinds of answers.
+/// The outcome of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CallOutcome {
     /// Success, with its result.
     Ok(String),
     /// Refused, with the reason.
     Fail(String),
-    /// No answer, a broken one, or 5xx: the request may or may not have had its effect.
+    /// No response, a malformed one, or a 5xx. The request may or may not have taken effect.
     Unknown,
 }
 
@@ -114,7 +93,7 @@ pub enum FaultPhase {
     End,
 }
 
-/// The line as it is written.
+/// The JSON representation of a line.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawLine {
@@ -163,10 +142,10 @@ struct RawInput {
 }
 
 impl HistoryLine {
-    /// The line as text, numbered `number`, without its end.
+    /// Serializes the line, without a trailing newline.
     ///
     /// # Errors
-    /// None for what this crate makes.
+    /// Does not fail in practice.
     pub fn to_json(&self, number: u64) -> serde_json::Result<String> {
         let mut raw = RawLine {
             i: number,
@@ -188,10 +167,10 @@ impl HistoryLine {
         serde_json::to_string(&raw)
     }
 
-    /// Reads a line and its number.
+    /// Parses a line and its number.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the defect.
     pub fn parse(text: &str) -> Result<(u64, Self), String> {
         let raw: RawLine = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let number = raw.i;

@@ -1,12 +1,8 @@
-//! The history of a run: every request with its target, time and answer, as one JSON object per
-//! line.
+//! Records every request of a run with its target, times and outcome, as one JSON object per line.
 //!
-//! The modules: [`mod@line`] (one line, read and written), [`recorder`] (a queue and a file),
-//! [`pseudonyms`] (the names of tickets in a file that may be kept).
-//!
-//! Promises: a call without an answer is `unknown`, never a failure; an incomplete history can be
-//! recognised; its contents are not enough to use a ticket or a session. Does not: judge
-//! ([`crate::check`]).
+//! A call without a response is recorded as `unknown`, not as a failure. An end marker reveals
+//! truncated files. Tickets and sessions appear under pseudonyms, so a history contains no
+//! credentials. [`crate::check`] verifies histories.
 
 pub mod line;
 mod pseudonyms;

@@ -1,14 +1,14 @@
-//! Names for tickets in a history: they distinguish tickets, but cannot be used in their place.
+//! Pseudonyms for the tickets in a history.
 //!
-//! Promises: the same ticket has the same name within a run; the name is a keyed digest of 64 bits,
-//! with a key that is never written. With a million tickets, two of them share a name in one run of
-//! thirty million. Does not: hide kind and number, which help to find a ticket in a log.
+//! A pseudonym is a 64-bit keyed hash that is stable within a run. The key is never stored. With a
+//! million tickets, about one run in thirty million has a collision. The ticket's prefix and
+//! sequence number are kept, so that it can be found in server logs.
 
 use std::hash::{BuildHasher, RandomState};
 
 use crate::cas::validation::Attributes;
 
-/// The key of one run.
+/// Holds the hash key of one run.
 #[derive(Default)]
 pub(super) struct Pseudonymizer(RandomState);
 

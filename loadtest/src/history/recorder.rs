@@ -1,9 +1,10 @@
-//! Writes the history of a run while it happens.
+//! Writes a history on a background thread.
 //!
-//! Promises: no line is lost: when the queue of [`QUEUE_CAPACITY`] is full, callers wait and the waits
-//! are counted; when the file cannot be written, closing it fails the run. A call that is dropped
-//! half-way is written as unknown. The number of a process with an unknown outcome is never used
-//! again. Does not: slow down a run without a history.
+//! No line is dropped. If the queue is full, callers block and the stall is counted. A write error
+//! fails the run when the recorder is closed.
+//!
+//! A canceled call is recorded as unknown, and the process number of an unknown outcome is never
+//! reused.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,9 +25,8 @@ use crate::clock;
 use crate::cluster::ClusterInfo;
 use crate::lock::lock;
 
-/// Lines that may wait to be written.
 pub const QUEUE_CAPACITY: usize = 65_536;
-/// Name of the front door.
+/// The name of the reverse proxy in a history.
 pub const PROXY_ENDPOINT: &str = "front";
 
 /// Records calls; the default records nothing. Cheap to clone.
@@ -57,7 +57,7 @@ pub struct HistoryRecorder {
     writer: JoinHandle<std::io::Result<u64>>,
 }
 
-/// The numbers of a finished history.
+/// Statistics of a closed history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecorderStats {
     /// Lines in the file.
@@ -67,10 +67,10 @@ pub struct RecorderStats {
 }
 
 impl HistoryRecorder {
-    /// Starts a history of calls to `cluster` in `file`, which is replaced.
+    /// Starts a history in `file`, replacing any existing file.
     ///
     /// # Errors
-    /// When the file cannot be made.
+    /// Fails if the file cannot be created.
     pub fn create(
         file: &Path,
         cluster: &ClusterInfo,
@@ -116,16 +116,15 @@ impl HistoryRecorder {
         })
     }
 
-    /// The recorder for calls.
+    /// Returns a handle for recording calls.
     pub fn history(&self) -> HistoryHandle {
         self.history.clone()
     }
 
-    /// Writes the last line and waits until everything is in the file. All calls must have ended:
-    /// later ones are missing in it.
+    /// Writes the end marker and flushes the file. Calls that end later are not recorded.
     ///
     /// # Errors
-    /// When not every line could be written.
+    /// Fails if any line could not be written.
     pub fn close(self) -> anyhow::Result<RecorderStats> {
         self.history.enqueue(HistoryLine::End);
         let stalls = self.history.0.as_ref();
@@ -181,7 +180,7 @@ impl HistoryHandle {
             return;
         };
         match inner.queue.try_send(line) {
-            // Without a writer, closing the recorder fails the run.
+            // If the writer has exited, `close` reports its error.
             Ok(()) | Err(TrySendError::Disconnected(_)) => {}
             Err(TrySendError::Full(line)) => {
                 inner.stalls.fetch_add(1, Ordering::Relaxed);
@@ -190,12 +189,12 @@ impl HistoryHandle {
         }
     }
 
-    /// A call to the URL `base` begins; `op` describes the request.
+    /// Starts recording a call to the URL `base`.
     pub fn begin(&self, base: &str, op: impl FnOnce() -> CallOp) -> PendingCall {
         let Some(inner) = &self.0 else {
             return PendingCall(None);
         };
-        // What is no node is a front door, of which a cluster may have several.
+        // Any other URL is a proxy. A cluster may have several.
         let proxy = || PROXY_ENDPOINT.to_owned();
         let call = RecordedCall {
             process: inner.acquire_process(),
@@ -224,13 +223,11 @@ impl HistoryHandle {
         format!("s{}", self.0.as_ref().map_or(0, count))
     }
 
-    /// The name of `ticket` in the history.
     pub fn ticket_pseudonym(&self, ticket: &str) -> String {
         let name = |inner: &Arc<RecorderState>| inner.pseudonyms.ticket(ticket);
         self.0.as_ref().map(name).unwrap_or_default()
     }
 
-    /// Digest of `attributes`.
     pub fn attributes_digest(&self, attributes: &Attributes) -> Option<String> {
         let digest = |inner: &Arc<RecorderState>| inner.pseudonyms.attributes(attributes);
         self.0.as_ref().map(digest)
@@ -252,12 +249,12 @@ impl RecorderState {
 pub struct PendingCall(Option<(HistoryHandle, RecordedCall)>);
 
 impl PendingCall {
-    /// The call ended.
+    /// Records the outcome.
     pub fn end(self, outcome: impl FnOnce(&HistoryHandle) -> CallOutcome) {
         self.end_with(|history| (outcome(history), None));
     }
 
-    /// The call ended, and released attributes.
+    /// Records the outcome and the digest of the released attributes.
     pub fn end_with(
         mut self,
         outcome: impl FnOnce(&HistoryHandle) -> (CallOutcome, Option<String>),

@@ -1,7 +1,4 @@
-//! Opens one connection: TCP, from a given address if there is one, TLS if the URL needs it, and the HTTP/1.1
-//! handshake.
-//!
-//! Promises: the task of a connection ends with it. Does not: pool connections.
+//! Opens HTTP/1.1 connections over TCP or TLS, optionally from a given source address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -52,7 +49,7 @@ impl UrlOrigin {
         })
     }
 
-    /// `host` or `host:port`, as the `Host` header wants it.
+    /// Returns the value for the `Host` header, without a default port.
     pub fn authority(&self) -> String {
         match (self.tls, self.port) {
             (true, 443) | (false, 80) => self.host.clone(),
@@ -71,7 +68,7 @@ impl UrlOrigin {
     }
 }
 
-/// An open connection, with TLS or without, before the first request.
+/// A TCP or TLS stream.
 pub(super) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for S {}
@@ -112,14 +109,14 @@ pub(super) async fn open(
     let (sender, connection) = http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream))
         .await
         .map_err(|error| CallError::Connect(error.to_string()))?;
-    // An error of the connection reaches the request that waits for an answer on it.
+    // Connection errors are reported to the pending request.
     tokio::spawn(async move {
         let _ = connection.await;
     });
     Ok(sender)
 }
 
-/// The addresses of the origin, only of the same kind as `from`.
+/// Tries each address of `origin` that has the same family as `local_addr`.
 async fn connect_from(origin: &UrlOrigin, local_addr: IpAddr) -> std::io::Result<TcpStream> {
     let mut last_error = std::io::Error::new(
         std::io::ErrorKind::AddrNotAvailable,

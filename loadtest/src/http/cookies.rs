@@ -1,15 +1,14 @@
-//! A cookie jar for one server.
+//! A cookie jar for a single server.
 //!
-//! Promises: treats names, paths, removal (`Max-Age=0`, an `Expires` in the past) and `Secure` as a
-//! browser does; keeps at most [`MAX_COOKIES`] cookies. Does not: separate cookies of several
-//! hosts; a simulated person has one jar per CAS server.
+//! It handles names, paths, `Secure` and deletion as a browser does. Domains are ignored, because
+//! each virtual user has one jar per server.
 
 use http::{HeaderMap, HeaderValue, header};
 
-/// Most cookies kept; more are ignored.
+/// Further cookies are ignored.
 const MAX_COOKIES: usize = 32;
 
-/// Cookies of one simulated person. `Debug` shows names only.
+/// The cookies of one virtual user. `Debug` shows only their names.
 #[derive(Clone, Default)]
 pub struct CookieJar {
     cookies: Vec<Cookie>,
@@ -32,7 +31,7 @@ impl std::fmt::Debug for CookieJar {
 }
 
 impl CookieJar {
-    /// Takes over the `Set-Cookie` headers of an answer to a request for `path`.
+    /// Applies the `Set-Cookie` headers of a response to a request for `path`.
     pub fn store(&mut self, headers: &HeaderMap, path: &str) {
         for header in headers.get_all(header::SET_COOKIE) {
             if let Some((cookie, removed)) =
@@ -63,7 +62,6 @@ impl CookieJar {
         }
     }
 
-    /// Whether a cookie of this name is there.
     pub fn contains(&self, name: &str) -> bool {
         self.cookies.iter().any(|cookie| cookie.name == name)
     }

@@ -1,8 +1,7 @@
-//! A small HTTP/1.1 client with a pool of connections, TLS and limits for time and size.
+//! A small HTTP/1.1 client with connection pooling and TLS.
 //!
-//! Promises: follows no redirect and repeats no request that may have reached the server; an answer
-//! larger than [`MAX_BODY_BYTES`] or later than the time-out is an error. Does not: keep cookies
-//! ([`cookies`]) or know what CAS is.
+//! It never follows redirects or retries a request that may have reached the server. Responses are
+//! limited by a timeout and by [`MAX_BODY_BYTES`]. Cookies are handled separately, in [`cookies`].
 
 mod connection;
 pub mod cookies;
@@ -25,14 +24,13 @@ pub use connection::UrlOrigin;
 
 use crate::lock::lock;
 
-/// Largest answer that is read, in bytes.
+/// The maximum size of a response body.
 pub const MAX_BODY_BYTES: usize = 1 << 20;
-/// Idle connections kept to one origin.
 const MAX_IDLE_PER_ORIGIN: usize = 512;
 
 type Sender = SendRequest<Full<Bytes>>;
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The URL cannot be used.
@@ -41,10 +39,10 @@ pub enum CallError {
     /// No connection: refused, unreachable, or TLS failed.
     #[error("no connection: {0}")]
     Connect(String),
-    /// The connection broke before the whole answer was read.
+    /// The connection broke before the response was complete.
     #[error("connection broke: {0}")]
     Broken(String),
-    /// The answer was not complete in time.
+    /// The response was not complete in time.
     #[error("no answer in time")]
     Timeout,
 }
@@ -52,7 +50,6 @@ pub enum CallError {
 /// One request to send.
 #[derive(Debug, Clone)]
 pub struct HttpRequest {
-    /// Method.
     pub method: Method,
     /// Absolute URL.
     pub url: String,
@@ -90,14 +87,11 @@ impl HttpRequest {
     }
 }
 
-/// A whole answer.
+/// A fully buffered response.
 #[derive(Debug)]
 pub struct HttpResponse {
-    /// Status.
     pub status: StatusCode,
-    /// Headers.
     pub headers: HeaderMap,
-    /// Whole body.
     pub body: Bytes,
 }
 
@@ -120,7 +114,7 @@ impl HttpResponse {
 pub struct HttpClient {
     tls: Arc<ClientConfig>,
     timeout: Duration,
-    /// Address that connections come from; chosen by the system when absent.
+    /// The source address, or `None` to let the system choose.
     local_addr: Option<IpAddr>,
     idle: Arc<Mutex<BTreeMap<UrlOrigin, Vec<Sender>>>>,
 }
@@ -132,10 +126,10 @@ pub struct LeasedConnection {
 }
 
 impl HttpClient {
-    /// A client that trusts `ca_file` and gives each call `timeout`.
+    /// Creates a client that trusts the CAs in `ca_file`.
     ///
     /// # Errors
-    /// When the authorities cannot be read.
+    /// Fails if the certificates cannot be read.
     pub fn new(ca_file: Option<&Path>, timeout: Duration) -> anyhow::Result<Self> {
         Ok(Self {
             tls: tls::client_config(ca_file)?,
@@ -145,7 +139,7 @@ impl HttpClient {
         })
     }
 
-    /// Another client with the same settings and no connection yet, whose connections come from `from`.
+    /// Returns a client with the same settings, an empty pool and the given source address.
     pub fn with_new_pool(&self, local_addr: Option<IpAddr>) -> Self {
         Self {
             local_addr,
@@ -154,8 +148,8 @@ impl HttpClient {
         }
     }
 
-    /// The same, but handshakes of this client and its clones never resume a TLS session: two browsers
-    /// would not share one, so these clones must not either.
+    /// Returns a client that never resumes TLS sessions. Its clones simulate separate browsers,
+    /// which would not share them.
     pub fn without_resumption(&self) -> Self {
         let mut tls = ClientConfig::clone(&self.tls);
         tls.resumption = rustls::client::Resumption::disabled();
@@ -165,7 +159,7 @@ impl HttpClient {
         }
     }
 
-    /// A separate connection for `url`, without the pool and without hyper: [`raw_connection`].
+    /// Creates a low-overhead connection that bypasses the pool and hyper.
     ///
     /// # Errors
     /// [`CallError::Url`].
@@ -179,16 +173,16 @@ impl HttpClient {
         self.timeout
     }
 
-    /// The page at `url`, if it arrives in time with status 200.
+    /// Fetches `url`. Returns `None` on an error or any status other than 200.
     pub async fn fetch_ok(&self, url: &str) -> Option<HttpResponse> {
         let response = self.call(HttpRequest::get(url)).await.ok()?;
         (response.status == StatusCode::OK).then_some(response)
     }
 
-    /// Sends `call` and reads the whole answer.
+    /// Sends a request and reads the full response.
     ///
     /// # Errors
-    /// [`CallError`]; after `Broken` and `Timeout` the server may have done the work.
+    /// After `Broken` or `Timeout`, the server may have processed the request.
     pub async fn call(&self, call: HttpRequest) -> Result<HttpResponse, CallError> {
         let work = async {
             let lease = self.acquire(&call.url).await?;
@@ -258,8 +252,8 @@ impl HttpClient {
             match sender.try_send_request(request).await {
                 Ok(response) => break response,
                 Err(mut error) => {
-                    // The server had closed this idle connection: the request comes back unsent, so
-                    // sending it on a new connection cannot do the work twice.
+                    // The server closed the idle connection before the request was sent, so a retry
+                    // is safe.
                     let (true, Some(unsent)) = (reused, error.take_message()) else {
                         return Err(CallError::Broken(error.into_error().to_string()));
                     };

@@ -1,11 +1,10 @@
-//! HTTP/1.1 on one persistent connection with as little work as possible, for load that shares its
-//! processors with the measured server: the caller passes complete requests, and answers are not
-//! copied.
+//! A low-overhead HTTP/1.1 client for one persistent connection.
 //!
-//! Promises: an answer is either complete and correctly framed (a length, chunks, or the end of the
-//! connection) or an error; no request is repeated; when the server closes the connection, the next
-//! request opens another one; after the client's time-out the request is an error, and its
-//! connection is dropped. Does not: pool connections, follow redirects, keep cookies.
+//! It is for load generators that share CPUs with the server. The caller passes serialized
+//! requests, and responses borrow the connection's buffer.
+//!
+//! Incomplete or badly framed responses are errors, and requests are never retried. After a
+//! timeout, or when the server closes the connection, the next request reconnects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::connection::{Transport, connect};
 use super::{CallError, MAX_BODY_BYTES, UrlOrigin};
 
-/// Largest head of an answer.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 const BUFFER_BYTES: usize = 16 * 1024;
 
@@ -31,14 +29,12 @@ pub struct RawConnection {
     body: Vec<u8>,
 }
 
-/// A complete answer, in the connection's own memory.
+/// A complete response that borrows the connection's buffer.
 #[derive(Debug)]
 pub struct RawResponse<'a> {
-    /// Status.
     pub status: u16,
     /// Head, including the status line.
     pub head: &'a [u8],
-    /// Whole body.
     pub body: &'a [u8],
 }
 
@@ -51,7 +47,6 @@ impl RawResponse<'_> {
     }
 }
 
-/// What the head says about the body.
 #[derive(Debug, PartialEq, Eq)]
 struct Framing {
     status: u16,
@@ -66,7 +61,7 @@ enum BodyFraming {
     UntilClose,
 }
 
-/// How an answer is framed, where its body begins, and its position in the buffer.
+/// The framing, the length of the head, and the range of the body in the buffer.
 type ResponseLayout = (Framing, usize, (usize, usize));
 
 impl RawConnection {
@@ -100,12 +95,12 @@ impl RawConnection {
         Ok(())
     }
 
-    /// Sends a whole request and reads the whole answer.
+    /// Sends a serialized request and reads the full response.
     ///
-    /// *Cancel safety*: an exchange that is dropped takes its connection with it; the next one opens another.
+    /// *Cancel safety*: dropping the future closes the connection, and the next call reconnects.
     ///
     /// # Errors
-    /// [`CallError`]; after `Broken` and `Timeout` the server may have done the work.
+    /// After `Broken` or `Timeout`, the server may have processed the request.
     pub async fn exchange(&mut self, request: &[u8]) -> Result<RawResponse<'_>, CallError> {
         self.open().await?;
         let Some(mut stream) = self.stream.take() else {
@@ -199,8 +194,8 @@ impl RawConnection {
     }
 }
 
-/// The beginning of the body, if the whole head is there; its end was not in the first `looked`
-/// bytes.
+/// Returns the offset of the body once the head is complete. The first `scanned` bytes were already
+/// searched.
 fn find_head_end(bytes: &[u8], scanned: usize) -> Option<usize> {
     let from = scanned.saturating_sub(3);
     let rest = bytes.get(from..)?;
@@ -208,7 +203,6 @@ fn find_head_end(bytes: &[u8], scanned: usize) -> Option<usize> {
     Some(from + at + 4)
 }
 
-/// The lines after the first.
 fn header_lines(head: &[u8]) -> impl Iterator<Item = &[u8]> {
     head.split(|byte| *byte == b'\n').skip(1)
 }
@@ -232,7 +226,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
         close: false,
     };
     for line in header_lines(head) {
-        // Few lines begin with such a letter: the others are skipped after one byte.
+        // Checking the first byte skips most headers cheaply.
         match line.first() {
             Some(b'c' | b'C') => {
                 if let Some(value) = header_value(line, "content-length") {
@@ -267,7 +261,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
     Ok(frame)
 }
 
-/// Joins the chunks; returns true when the last one is there.
+/// Appends the chunks to `body`. Returns true once the last chunk has arrived.
 fn decode_chunks(mut bytes: &[u8], body: &mut Vec<u8>) -> Result<bool, String> {
     loop {
         let Some(at) = bytes.windows(2).position(|window| window == b"\r\n") else {
@@ -306,7 +300,8 @@ mod tests {
     use super::*;
     use crate::http::HttpClient;
 
-    /// The result of reading `answer`, sent in pieces of `piece` bytes.
+    /// Serves `response` in pieces of `piece` bytes. Returns the status, the body, and whether the
+    /// connection stayed open.
     async fn receive(response: &'static str, piece: usize) -> Result<(u16, String, bool), String> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

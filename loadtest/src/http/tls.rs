@@ -1,6 +1,4 @@
-//! TLS of the client: the authorities it trusts.
-//!
-//! Promises: certificates are always verified. Does not: offer a way to skip that.
+//! TLS configuration of the client. Certificate verification cannot be disabled.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,10 +8,10 @@ use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-/// TLS settings that trust only the authorities in `ca_file`.
+/// Builds a configuration that trusts only the CAs in `ca_file`.
 ///
 /// # Errors
-/// When the file cannot be read or holds no certificate.
+/// Fails if the file is unreadable or has no certificate.
 pub(super) fn client_config(ca_file: Option<&Path>) -> anyhow::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     if let Some(file) = ca_file {

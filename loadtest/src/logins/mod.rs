@@ -1,7 +1,8 @@
-//! The load beside CAS during faults: logins with OIDC, SAML and TOTP at a fixed rate, and the setup of a site for them.
+//! Runs OIDC, SAML and TOTP logins at a fixed rate during faults, and sets up a site for them.
 //!
-//! Some users log in anew all the time, so that sessions begin during a fault. The others come back with these sessions. The
-//! load records what users notice, and judges nothing.
+//! Some users start without a session, so that sessions are also created during a fault. The others
+//! reuse those sessions. The load records the effects on users and leaves their evaluation to the
+//! caller.
 
 pub(crate) mod oidc;
 mod saml;
@@ -28,9 +29,8 @@ use saml::RequestBinding;
 use visit::{LoginFlow, LoginUser, LoginVisit};
 
 const VOTERS: usize = 3;
-/// Of this many OIDC or SAML visits, one is by a user without a session.
+/// One in this many OIDC or SAML visits starts without a session.
 const NEW_USER_EVERY: u64 = 3;
-/// Most sessions remembered.
 const MAX_SESSIONS: usize = 10_000;
 /// Workers for each login per second: enough to keep the rate when every visit waits for a timeout.
 const WORKERS_PER_LOGIN: u32 = 16;
@@ -93,7 +93,8 @@ impl LoginPlan {
         Ok(())
     }
 
-    /// Gives the running cluster its keys, services and TOTP apps, and waits until every node serves every flow.
+    /// Registers keys, services and TOTP authenticators, and waits until every node serves every
+    /// flow.
     pub(crate) async fn register(
         self,
         site: &TestSite<'_>,
@@ -110,7 +111,7 @@ impl LoginPlan {
                 site.write("apps.json", &totp::authenticators_file(self.user_count()))?;
             site.run_admin_command(0, &["factors", "import", &authenticators])?;
         }
-        // The last users are kept for this, one for each node.
+        // The last users are reserved for this check, one per node.
         for (node, number) in harness
             .cluster
             .nodes
@@ -145,7 +146,7 @@ impl LoginPlan {
 }
 
 impl LoginLoad {
-    /// Starts the load at the front of `lab`. Logins with TOTP are counted under `mfa`.
+    /// Starts the load at the harness's proxy. TOTP logins are reported as protocol `mfa`.
     pub(crate) fn start(harness: &Harness, plan: LoginPlan, mfa: LoginProtocol) -> Self {
         let flows = plan.flows(mfa);
         let per_second: u32 = flows.iter().map(|_| plan.per_second).sum();
@@ -182,12 +183,11 @@ impl LoginLoad {
         users.iter().map(|user| user.browser.clone()).collect()
     }
 
-    /// Begins no further visits.
     pub(crate) fn stop_sending(&self) {
         self.shared.schedule.stop();
     }
 
-    /// Ends the load, waits for the visits under way, and returns the last events.
+    /// Stops the load, waits for visits in flight, and returns the remaining events.
     pub(crate) async fn stop(mut self) -> Vec<ImpactEvent> {
         self.stop_sending();
         while self.workers.join_next().await.is_some() {}

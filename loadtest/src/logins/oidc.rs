@@ -8,7 +8,7 @@ use crate::http::{HttpRequest, HttpResponse, encode};
 const REDIRECT_URI: &str = "http://127.0.0.1/castor-loadtest/tokens";
 const SECRET: &str = "OnlyForThisMeasurement4711";
 
-/// An application.
+/// An OIDC client that the load tester registers.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TestOidcClient {
     pub(crate) client_id: &'static str,
@@ -53,7 +53,6 @@ impl TestOidcClient {
         definition.to_string()
     }
 
-    /// What the browser asks for.
     pub(crate) fn authorization_url(self, base: &str) -> String {
         let (client_id, uri) = (self.client_id, encode(REDIRECT_URI));
         format!(
@@ -61,7 +60,7 @@ impl TestOidcClient {
         )
     }
 
-    /// The code in the address to which the browser is sent.
+    /// Extracts the authorization code from a redirect to the client.
     pub(crate) fn extract_code(location: &str) -> Option<String> {
         let query = location.strip_prefix(REDIRECT_URI)?.strip_prefix('?')?;
         let code = query

@@ -1,6 +1,4 @@
-//! A SAML service provider: its metadata, its requests, and a look at the response.
-//!
-//! It signs nothing and verifies no signature.
+//! A minimal SAML service provider. It neither signs requests nor verifies signatures.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -31,7 +31,7 @@ pub(super) struct LoginUser {
     pub(super) browser: VirtualUser,
 }
 
-/// A visit under way.
+/// A visit in progress.
 pub(super) struct LoginVisit<'a> {
     harness: &'a Harness,
     protocol: LoginProtocol,
@@ -45,7 +45,7 @@ pub(super) struct LoginVisit<'a> {
 
 /// Why a visit ends early.
 enum VisitError {
-    /// The last request got no usable answer.
+    /// The last request got no usable response.
     Failed,
     LoginAgain,
     AcceptedTwice,
@@ -62,7 +62,7 @@ impl LoginUser {
 }
 
 impl<'a> LoginVisit<'a> {
-    /// Makes visit `number` at the front of `lab`, and returns what the user noticed.
+    /// Runs one visit through the proxy and returns its effects on the user.
     pub(super) async fn run(
         harness: &'a Harness,
         flow: LoginFlow,
@@ -124,7 +124,8 @@ impl<'a> LoginVisit<'a> {
             )
             .await?;
         require(TestOidcClient::access_token(&tokens))?;
-        // The replay comes last, because it revokes the tokens. No user waits for it, so any answer without tokens is right.
+        // The replay comes last because it revokes the tokens. No user waits for it, so any
+        // response without tokens is acceptable.
         let replay = self
             .harness
             .client
@@ -166,7 +167,8 @@ impl<'a> LoginVisit<'a> {
         }
     }
 
-    /// Sends the request of a service, and the password if the user has no session. Returns the last answer.
+    /// Sends the service's authentication request, and the password if the user has no session.
+    /// Returns the last response.
     async fn log_in(&mut self, request: HttpRequest) -> Result<HttpResponse, VisitError> {
         let had_session = self.user.browser.has_session_cookie();
         let page = self.browse(LoginStep::Authorization, request).await;
@@ -230,7 +232,7 @@ impl<'a> LoginVisit<'a> {
         form::submit_url(&self.url, &target).ok()
     }
 
-    /// Sends a request of the service.
+    /// Sends a request as the service, without the user's cookies.
     async fn back_channel(
         &mut self,
         step: LoginStep,

@@ -14,13 +14,13 @@ use crate::logins::LoginPlan;
 /// The failed requests and login forms that a fault may cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ImpactTolerance {
-    /// None.
+    /// No failure is allowed.
     Nothing,
     /// Passwords and codes that nginx sent to a node that was gone. nginx must not send those again.
     OpenConnections,
-    /// Any, in the first seconds.
+    /// Any failure is allowed during the detection period.
     DetectionPeriod,
-    /// Any. They are only counted.
+    /// Failures are counted but not limited.
     Anything,
 }
 
@@ -37,7 +37,7 @@ impl ImpactTolerance {
     fn for_nemesis(nemesis: Nemesis, nodes: usize) -> Self {
         match nemesis {
             _ if nemesis.max_failed_percent() == Some(0) => Self::Nothing,
-            // One node of two is no majority.
+            // One node of two is not a quorum.
             _ if nodes < 3 => Self::Anything,
             Nemesis::NewNodeFirewall => Self::Nothing,
             Nemesis::Isolate | Nemesis::PowerOff | Nemesis::SlowDns | Nemesis::UnreadLog => {
@@ -71,7 +71,7 @@ impl ImpactExpectation {
     /// Whether an event is counted at all, if the observation of the fault ended at `end`.
     pub(super) fn applies_to(&self, event: &ImpactEvent, end: Instant) -> bool {
         match event.effect {
-            // A session that all nodes have forgotten is not live.
+            // Once all nodes have lost a session, removing its cookie is correct.
             UserEffect::LostCookie => !self.nemesis.loses_all_sessions(),
             UserEffect::AcceptedTwice => true,
             _ => event.exchange.sent < end,

@@ -1,7 +1,7 @@
-//! Injects the faults.
+//! Implements the faults.
 //!
-//! Promises: each fault is removed at the end; when the function returns, all members run and are
-//! ready again. Does not: judge.
+//! Each function applies a fault, holds it and removes it again, so that all members are running
+//! when it returns.
 
 use std::io::Write as _;
 use std::sync::atomic::Ordering;
@@ -46,13 +46,13 @@ pub(super) fn minority(nodes: usize) -> std::ops::Range<usize> {
     nodes / 2 + 1..nodes
 }
 
-/// An active fault.
+/// The context in which a fault is injected.
 pub(super) struct FaultInjector<'a, 'b> {
     pub(super) site: &'a mut TestSite<'b>,
     pub(super) readiness: &'a ReadinessWatcher,
     pub(super) plan: &'a NemesisOptions,
     pub(super) harness: &'a Harness,
-    /// What visits took over the line between two sites.
+    /// Latencies that `slow-line` measured.
     pub(super) link_samples: Vec<LinkDelaySample>,
 }
 
@@ -159,7 +159,7 @@ impl FaultInjector<'_, '_> {
         Ok(())
     }
 
-    /// Sends a signal to all of them, and waits until they have ended.
+    /// Signals the nodes and waits for them to exit.
     pub(super) async fn terminate(
         &mut self,
         nodes: &[usize],
@@ -217,8 +217,7 @@ impl FaultInjector<'_, '_> {
         Ok(())
     }
 
-    /// Cuts the connection between these nodes and the others in both directions, and to nginx when
-    /// `front` says so.
+    /// Cuts or restores the links between `nodes` and all other nodes, and optionally nginx.
     fn cut(&self, nodes: &[usize], include_proxy: bool, cut: bool) {
         let ports = TestSite::ports(nodes);
         let mut others = TestSite::ports(&self.all_nodes_except(nodes));
@@ -307,7 +306,7 @@ impl FaultInjector<'_, '_> {
         joined
     }
 
-    /// The hosts at `ports` are silent at once, and their `nodes` are gone. Later the nodes start again.
+    /// Disconnects the hosts at `ports` and kills their `nodes`, then restarts them.
     pub(super) async fn power_off(
         &mut self,
         nodes: &[usize],
@@ -490,14 +489,14 @@ impl FaultInjector<'_, '_> {
         self.terminate(&[VICTIM], Signal::TERM).await?;
         self.site.start_proxy(&remaining)?;
         self.hold_fault().await;
-        // The fault ends in the state before it, so that the same checks apply.
+        // Restore the original membership, so that the usual checks apply.
         self.start_and_wait(&[VICTIM]).await?;
         self.site.start_proxy(&self.all_nodes())?;
         self.terminate(&[new_node], Signal::TERM).await
     }
 }
 
-/// The hard limit of open files in `/proc`, after the soft one.
+/// Reads the hard limit on open files from `/proc`. `None` means unlimited.
 fn read_hard_fd_limit(pid: Pid) -> anyhow::Result<Option<u64>> {
     let text = std::fs::read_to_string(format!("/proc/{}/limits", pid.as_raw_nonzero()))?;
     let line = text

@@ -1,12 +1,11 @@
-//! Injects faults into clusters of its own while people sign in: each fault into a new cluster,
-//! under load through nginx, with a history that is judged.
+//! Injects faults into disposable clusters under load.
 //!
-//! The modules: [`inject`] (the faults), [`two_sites`] (those of two sites), [`upgrade`] (the longest of them), [`readiness`] (which
-//! nodes are ready meanwhile), `expectation` (what users may notice), [`run`] (one run), [`report`] (the results).
+//! Each fault gets a new cluster behind nginx. The load and the history start before the fault and
+//! continue after it. Every connected group of nodes must keep one node ready, and all nodes must
+//! converge in time once the fault is removed.
 //!
-//! Promises: load and history begin before the fault and continue after it; in every connected group
-//! of nodes, one must stay ready; after the fault, all nodes must form one cluster again in time.
-//! Does not: run two faults at a time.
+//! [`run`] drives one test. The faults are in [`inject`], [`two_sites`] and [`upgrade`], and
+//! `expectation` defines what users may notice.
 
 mod expectation;
 pub mod inject;
@@ -72,8 +71,9 @@ pub struct NemesisOptions {
 }
 
 impl NemesisOptions {
-    /// The load beside CAS. An upgrade has none, because the earliest release has only CAS. `slow-line` has none, because
-    /// it measures a login with a real password hash.
+    /// Returns the OIDC, SAML and TOTP load, if any. Upgrades have none because the earliest
+    /// release supports only CAS. `slow-line` has none because it times logins with a real password
+    /// hash.
     fn login_plan(&self, nemesis: Nemesis) -> Option<LoginPlan> {
         let has_logins =
             self.logins > 0 && !matches!(nemesis, Nemesis::RollingUpgrade | Nemesis::SlowLine);
@@ -177,7 +177,7 @@ impl Nemesis {
         }
     }
 
-    /// How many of a hundred requests through nginx may fail; `None` when they are only counted.
+    /// The percentage of requests through nginx that may fail, or `None` for no limit.
     pub fn max_failed_percent(self) -> Option<u64> {
         match self {
             Self::RollingRestart | Self::RollingUpgrade | Self::AddRemove | Self::DiskFull => {
@@ -205,8 +205,8 @@ impl Nemesis {
         self == Self::StartTogether
     }
 
-    /// The nodes that it affects: while the fault lasts, a race with one of these may end without an
-    /// accepted request.
+    /// Returns the affected nodes. During the fault, a race that involves one of them may have no
+    /// winner.
     pub fn affected_nodes(self, nodes: usize) -> Vec<usize> {
         match self {
             Self::SlowLossy | Self::DiskFull | Self::SlowLine | Self::NewNodeFirewall => Vec::new(),
@@ -222,12 +222,12 @@ impl Nemesis {
         }
     }
 
-    /// Whether the affected nodes are as before when it is over: members with their sessions.
+    /// Whether the affected nodes are members with all their sessions again after the fault.
     pub fn restores_nodes(self) -> bool {
         !matches!(self, Self::AddRemove | Self::StartTogether)
     }
 
-    /// Whether frames must have been lost.
+    /// Whether the switch must have dropped frames during the fault.
     pub fn drops_frames(self) -> bool {
         matches!(
             self,

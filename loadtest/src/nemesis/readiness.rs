@@ -1,7 +1,4 @@
-//! Watches which nodes are ready.
-//!
-//! Promises: for each connected group of living nodes, measures the longest time in which none of
-//! them was ready. Does not: know why.
+//! Measures the longest time for which a connected group of nodes had no ready node.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -15,10 +12,10 @@ use crate::http::HttpClient;
 use crate::lock::lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// An answer that takes longer does not count.
+/// A node that responds more slowly is considered not ready.
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A running watch; it ends when dropped.
+/// Polls `/ready` on all nodes until dropped.
 pub struct ReadinessWatcher {
     shared: Arc<ReadinessState>,
     _workers: JoinSet<()>,
@@ -37,10 +34,10 @@ struct NodeGroup {
 }
 
 impl ReadinessWatcher {
-    /// Starts to ask the nodes of `cluster`.
+    /// Starts polling the nodes of `cluster`.
     ///
     /// # Errors
-    /// When the authority of the cluster cannot be used.
+    /// Fails if the HTTP client cannot be created.
     pub fn start(cluster: &ClusterInfo) -> anyhow::Result<Self> {
         let shared = Arc::<ReadinessState>::default();
         let mut workers = JoinSet::new();
@@ -66,7 +63,7 @@ impl ReadinessWatcher {
         })
     }
 
-    /// From now on, one of each of `groups` must be ready.
+    /// From now on, requires one ready node in each of `groups`.
     pub fn set_groups(&self, groups: &[Vec<usize>]) {
         self.shared.update_gaps();
         *lock(&self.shared.groups) = groups
@@ -116,7 +113,7 @@ mod tests {
         watcher.set_groups(&[vec![0, 1]]);
         clock::sleep(Duration::from_millis(20)).await;
         assert_eq!(watcher.longest_gap(), Duration::ZERO);
-        // The isolated node 2 is not ready, whatever the others answer.
+        // Node 2 is now a group of its own, and it is not ready.
         watcher.set_groups(&[vec![0, 1], vec![2]]);
         clock::sleep(Duration::from_millis(20)).await;
         let gap = watcher.longest_gap();

@@ -1,7 +1,4 @@
-//! The results of the runs, as text, as JSON and as a record.
-//!
-//! Promises: the last line counts operations, double validations, false refusals, lost sessions and lost cookies.
-//! Does not: judge.
+//! Formats the results of nemesis runs as text, JSON and a run record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,21 +19,21 @@ use crate::run::{self, ReportTable, RunKind, RunRecord};
 /// The result of one fault.
 #[derive(Debug, Serialize)]
 pub struct NemesisOutcome {
-    /// Its name.
+    /// Name of the fault.
     pub nemesis: String,
-    /// Nodes of the cluster.
+    /// Cluster size.
     pub nodes: usize,
     /// Whether the run passed.
     pub passed: bool,
-    /// What went wrong.
+    /// Failure messages.
     pub failures: Vec<String>,
-    /// Answers to the load during the fault, right and wrong ones.
+    /// Responses during the fault, correct or not.
     #[serde(rename = "answers")]
     pub responses: u64,
-    /// The mistakes in these.
+    /// A summary of the failed requests during the fault.
     #[serde(rename = "clients")]
     pub errors_during: String,
-    /// Mistakes in answers after the fault.
+    /// A summary of the failed requests after the fault.
     #[serde(rename = "clients_after")]
     pub errors_after: String,
     /// Time for a ticket and its validation together during the fault.
@@ -44,7 +41,7 @@ pub struct NemesisOutcome {
     /// Acknowledged sessions that were lost although a node survived.
     #[serde(rename = "lost")]
     pub lost_sessions: u64,
-    /// Right answers to them.
+    /// Correct responses before, during and after the fault.
     #[serde(rename = "right")]
     pub correct: u64,
     /// Longest time in which a connected group of nodes had no ready one, in milliseconds.
@@ -53,14 +50,13 @@ pub struct NemesisOutcome {
     pub converged_ms: Option<u64>,
     /// The results of the races, if there were any.
     pub races: Option<RaceCounts>,
-    /// What visits took over the line between two sites, if they were measured.
+    /// Visit latencies for each delay between two sites, if measured.
     #[serde(rename = "lines")]
     pub link_samples: Vec<LinkDelaySample>,
     /// What users noticed, in all protocols.
     pub impact: UserImpact,
     /// The result of checking the history.
     pub verdict: CheckVerdict,
-    /// How it went over time.
     #[serde(skip)]
     pub timeline: Arc<FaultTimeline>,
 }
@@ -70,16 +66,14 @@ pub struct NemesisOutcome {
 pub struct NemesisReport {
     /// Whether all passed.
     pub passed: bool,
-    /// How it ended.
     pub ended: run::RunCompletion,
-    /// The runs.
+    /// One outcome per fault.
     pub outcomes: Vec<NemesisOutcome>,
-    /// The environment of the run.
     pub environment: RunEnvironment,
 }
 
 impl NemesisOutcome {
-    /// One line, and the mistakes below it.
+    /// Formats a summary, followed by the failures.
     pub fn to_text(&self) -> String {
         let verdict = &self.verdict;
         let pair_latency =
@@ -139,7 +133,7 @@ impl NemesisOutcome {
         text
     }
 
-    /// Both steps of the visits, with the delay of the line.
+    /// Returns labeled login and validation latencies for each link delay.
     fn visit_latencies(&self) -> impl Iterator<Item = (String, &LatencyHistogram)> {
         self.link_samples
             .iter()
@@ -154,7 +148,7 @@ impl NemesisOutcome {
 }
 
 impl NemesisReport {
-    /// Nothing was run yet.
+    /// Creates an empty report.
     pub fn new(environment: RunEnvironment) -> Self {
         Self {
             passed: true,
@@ -164,13 +158,11 @@ impl NemesisReport {
         }
     }
 
-    /// Adds a nemesis.
     pub fn push(&mut self, outcome: NemesisOutcome) {
         self.passed &= outcome.passed;
         self.outcomes.push(outcome);
     }
 
-    /// The record of the run.
     pub fn to_record(&self, duration: Duration) -> RunRecord {
         let title = "Faults on clusters in network namespaces";
         let mut run = RunRecord::new(RunKind::Faults, title, self.environment.clone());
@@ -202,7 +194,8 @@ impl NemesisReport {
         run
     }
 
-    /// The results of clients show what the fault made fail, the histories what must never happen.
+    /// Failed requests are expected during faults, so only double validations and lost sessions are
+    /// reported as wrong.
     fn verdict(&self) -> run::RunVerdict {
         let failed = self.outcomes.iter().flat_map(|outcome| {
             let messages = outcome.failures.iter();
@@ -275,7 +268,7 @@ impl NemesisReport {
         impacts.map(UserImpact::lost_cookies).sum()
     }
 
-    /// The last line.
+    /// Formats the totals over all faults.
     pub fn summary_line(&self) -> String {
         let failed = self
             .outcomes

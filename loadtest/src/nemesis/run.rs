@@ -1,7 +1,7 @@
-//! Runs one fault, from a new cluster to the verdict.
+//! Runs one nemesis against a new cluster and evaluates the result.
 //!
-//! Promises: all started processes are stopped, even after an error; the history, the load, the
-//! readiness and the sessions at the end decide whether the run passed. Does not: create hosts.
+//! The verdict combines the history, the load, node readiness and a final session check. All
+//! processes are stopped afterwards, even after an error.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -40,25 +40,26 @@ pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time in which a connected group may have no ready node.
 pub const MAX_READINESS_GAP: Duration = Duration::from_secs(1);
 const BASELINE_TIME: Duration = Duration::from_secs(3);
-/// Longer than the checker's tolerance after a fault, so that lasting mistakes show.
+/// Longer than the checker's grace period after a fault, so that lasting errors are detected.
 const RECOVERY_TIME: Duration = Duration::from_secs(7);
-/// Longest time until somebody uses an application again after all sessions were lost.
+/// How long to wait for the first successful pair after all sessions were lost.
 const RELOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Of a hundred races without an excuse, this many may end without an accepted request, and
-/// [`IN_FLIGHT_RACES`] more.
+/// The share of races between unaffected nodes that may have no winner, in addition to
+/// [`IN_FLIGHT_RACES`].
 const MAX_UNDECIDED_PERCENT: u64 = 2;
-/// Races that are under way when the fault begins or ends, or use a connection that it has closed.
+/// Allows for races that are in flight when the fault starts or ends, or that use a connection it
+/// closed.
 const IN_FLIGHT_RACES: u64 = 3;
 const SERVICE_PATTERN: &str = "http://127.0.0.1/castor-loadtest/app{n}";
 const TICKET_LIFETIME_MS: u64 = 10_000;
 const SESSION_LIFETIME_MS: u64 = 8 * 3_600_000;
 
-/// Runs all of `plan` in `hosts`, with files in `dir`; each result goes into `report` at once, so that
-/// it is not lost when the run is stopped.
+/// Runs each fault of `plan`. Results are added to `report` as they arrive, so an interrupt does
+/// not lose them.
 ///
 /// # Errors
-/// When a cluster cannot be created at all; mistakes during a fault are in the report.
+/// Fails if a cluster cannot be created. Failures during a fault go into the report.
 pub async fn run_all(
     hosts: &VirtualHosts,
     plan: &NemesisOptions,
@@ -236,8 +237,8 @@ async fn check_primary_ports(site: &mut TestSite<'_>, members: &[usize]) -> anyh
     Ok(())
 }
 
-/// The first results after a fault. If it has ended all sessions, somebody has signed in again by then. Only the CAS load
-/// goes on afterwards.
+/// Collects the results after a fault, then stops all load but CAS. If the fault destroyed all
+/// sessions, also waits for a new one to be used.
 async fn observe_recovery(nemesis: Nemesis, load: &ProxyLoads) -> LoadWindow {
     clock::sleep(RECOVERY_TIME).await;
     let mut after = load.take_window();
@@ -254,7 +255,7 @@ async fn stop_races(races: Option<RaceLoad>) -> Option<RaceCounts> {
     Some(races?.stop().await)
 }
 
-/// Looks for the sessions on every node, unless the fault has ended them.
+/// Checks all sessions on every node, unless the fault is expected to destroy them.
 async fn check_surviving_sessions(
     nemesis: Nemesis,
     harness: &Harness,
@@ -494,16 +495,15 @@ impl OutcomeEvaluator {
     }
 }
 
-/// How many of this many races without an excuse may end without an accepted request
-/// (docs/internals/claims.md).
+/// Returns how many of the races that needed a winner may lack one. See docs/internals/claims.md.
 fn max_undecided_races(required: u64) -> u64 {
     required * MAX_UNDECIDED_PERCENT / 100 + IN_FLIGHT_RACES
 }
 
-/// Waits until each of `members` reports that it and all others are ready, and knows as many.
+/// Waits until each member reports itself and all other members as ready.
 ///
 /// # Errors
-/// When that takes too long, with what they say.
+/// Fails on timeout, with the membership that each node reported.
 pub(crate) async fn wait_until_converged(
     site: &TestSite<'_>,
     members: &[usize],
@@ -531,7 +531,7 @@ pub(crate) async fn wait_until_converged(
     }
 }
 
-/// `members` in the answer has the other nodes; a node that has left may still be among them.
+/// The status lists only the other nodes, and may still include one that has left.
 fn sees_all_members(status: &serde_json::Value, members: usize) -> bool {
     let others = status["members"].as_array().into_iter().flatten();
     let is_connected =

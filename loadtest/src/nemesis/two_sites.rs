@@ -1,7 +1,7 @@
-//! Two sites, each with nodes of one zone and a proxy: which host is where, the faults of the line between them, and the
-//! load at both proxies.
+//! Topology, faults and load for a cluster that spans two sites.
 //!
-//! Promises: a lost site is silent at once, as after a power failure. Does not: judge.
+//! Each site has its own zone and proxy. A lost site drops off the network at once, as in a power
+//! failure.
 
 use std::time::Duration;
 
@@ -27,20 +27,20 @@ use crate::virtual_user::VirtualUser;
 pub(super) struct SiteNetwork {
     zone: &'static str,
     pub(super) nodes: Vec<usize>,
-    /// Port of its proxy's host.
+    /// The switch port of the site's proxy.
     pub(super) proxy_port: usize,
 }
 
-/// What people who signed in for an application had to wait for.
+/// Visit latencies at one delay between the sites.
 #[derive(Debug, Clone, Serialize)]
 pub struct LinkDelaySample {
-    /// Delay of the line in each direction, milliseconds.
+    /// The one-way delay.
     pub delay_ms: u64,
-    /// The visits.
     pub visits: visits::VisitStats,
 }
 
-/// The site with the active proxy, and the other one; of five nodes, two are at the first.
+/// Returns the active and the passive site. With an odd number of nodes, the active site is the
+/// smaller one.
 pub(super) fn site_networks(nodes: usize) -> [SiteNetwork; 2] {
     let first_size = nodes / 2;
     [
@@ -74,7 +74,6 @@ impl Nemesis {
         )
     }
 
-    /// The site that is lost.
     fn lost_site(self, nodes: usize) -> Option<SiteNetwork> {
         let [active, passive] = site_networks(nodes);
         match self {
@@ -84,7 +83,7 @@ impl Nemesis {
         }
     }
 
-    /// Ports of the proxies that people use: first those whose answers count, then that of a site that will be lost.
+    /// Returns the ports of the measured proxies, and the port of the proxy that will be lost.
     fn proxy_ports(self, nodes: usize) -> (Vec<usize>, Option<usize>) {
         let [active, passive] = site_networks(nodes).map(|network| network.proxy_port);
         match self {
@@ -96,7 +95,7 @@ impl Nemesis {
     }
 }
 
-/// Tells the nodes their zone and both proxies, and makes the line as long as it is.
+/// Configures each node's zone and trusted proxies, and applies the delay between the sites.
 pub(super) fn prepare(
     plan: &NemesisOptions,
     nemesis: Nemesis,
@@ -144,7 +143,7 @@ pub(super) async fn wait_until_zones_known(
     Ok(())
 }
 
-/// Starts both proxies. Each asks the nodes of its own site, and the others when these fail.
+/// Starts both proxies. Each prefers the nodes of its own site and fails over to the others.
 pub(super) async fn start_proxies(site: &mut TestSite<'_>, nodes: usize) -> anyhow::Result<()> {
     let [active, passive] = site_networks(nodes);
     for (local, remote) in [(&active, &passive), (&passive, &active)] {
@@ -163,7 +162,7 @@ fn set_link_delay(site: &TestSite<'_>, plan: &NemesisOptions, delay: Duration) {
 }
 
 impl FaultInjector<'_, '_> {
-    /// Measures visits with both lengths of the line.
+    /// Measures visits without and with the delay between the sites.
     pub(super) async fn slow_line(&mut self) -> anyhow::Result<()> {
         self.readiness.set_groups(&[self.all_nodes()]);
         for delay in [Duration::ZERO, self.plan.line] {
@@ -186,7 +185,7 @@ impl FaultInjector<'_, '_> {
         Ok(())
     }
 
-    /// Everything at the site is silent at once; later all of it starts again.
+    /// Powers off a whole site, then restarts it.
     pub(super) async fn lose_site(&mut self, nemesis: Nemesis) -> anyhow::Result<()> {
         let Some(lost) = nemesis.lost_site(self.plan.nodes) else {
             return Ok(());
@@ -195,19 +194,18 @@ impl FaultInjector<'_, '_> {
     }
 }
 
-/// The load at every proxy that people use.
+/// The load at each proxy.
 pub(super) struct ProxyLoads {
-    /// Those whose answers count.
     measured: Vec<BackgroundLoad>,
-    /// That at a site that will be lost.
+    /// The load at the site that will be lost. Its responses are not measured.
     at_lost_site: Option<BackgroundLoad>,
-    /// OIDC, SAML and MFA logins at the proxies whose answers count.
+    /// OIDC, SAML and MFA logins at the measured proxies.
     logins: Vec<LoginLoad>,
 }
 
 impl ProxyLoads {
-    /// Signs people in, through the proxy that will be lost if there is one, and starts the load: all proxies serve all of
-    /// these people.
+    /// Creates sessions, through the proxy that will be lost if there is one, and starts using them
+    /// at all proxies.
     pub(super) async fn start(
         harness: &Harness,
         plan: &NemesisOptions,
@@ -238,7 +236,7 @@ impl ProxyLoads {
         Ok((loads, users))
     }
 
-    /// The fault begins: nobody turns to a site that is lost any more.
+    /// Marks the start of the fault and stops sending to the site that is lost.
     pub(super) fn begin_fault(&self, history: &HistoryHandle, name: &str) {
         self.at_lost_site
             .iter()
@@ -246,14 +244,13 @@ impl ProxyLoads {
         self.mark_fault(history, name, FaultPhase::Begin);
     }
 
-    /// Notes the beginning or end of a fault.
     pub(super) fn mark_fault(&self, history: &HistoryHandle, name: &str, phase: FaultPhase) {
         history.mark_fault(name, phase);
         let timelines = self.measured.iter().map(BackgroundLoad::timeline);
         timelines.for_each(|timeline| timeline.mark_fault(name, phase));
     }
 
-    /// The results that count since the last call.
+    /// Returns the measured results since the previous call.
     pub(super) fn take_window(&self) -> LoadWindow {
         let mut window = merge_windows(self.measured.iter().map(BackgroundLoad::take_window));
         let events = self.logins.iter().flat_map(LoginLoad::take_events);
@@ -271,7 +268,7 @@ impl ProxyLoads {
             .collect()
     }
 
-    /// The course at the first proxy that counts.
+    /// Returns the timeline of the first measured proxy.
     pub(super) fn timeline(&self) -> std::sync::Arc<FaultTimeline> {
         self.measured
             .first()
@@ -284,7 +281,7 @@ impl ProxyLoads {
         self.logins.iter().for_each(LoginLoad::stop_sending);
     }
 
-    /// Ends all of it; the results that count since the last call.
+    /// Stops all load and returns the last window.
     pub(super) async fn stop(self) -> LoadWindow {
         self.measured.iter().for_each(BackgroundLoad::stop_sending);
         if let Some(lost) = self.at_lost_site {

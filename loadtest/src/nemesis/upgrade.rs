@@ -1,7 +1,8 @@
-//! The rolling upgrade: from the previous release to this one, back, and forward again until it is finished.
+//! Tests a rolling upgrade, a rollback and a final upgrade.
 //!
-//! Promises: the seed decides the order of the nodes; every mixture of the two releases runs for a while; after the end of the
-//! upgrade, a node of the previous release is refused and the others go on. Does not: judge requests.
+//! The seed determines the order of the nodes, and each mix of releases runs for a while. Once the
+//! upgrade is finished, a node with the previous release must be refused without disturbing the
+//! others.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use crate::site::TestSite;
 use crate::site::cluster::READY_TIMEOUT;
 use crate::site::files::node_name;
 
-/// Used tickets are forgotten after their life of ten seconds, at each node at its own time.
+/// Each node removes used tickets on its own schedule after their lifetime of ten seconds.
 const TICKET_COUNT_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// What a node logs about one whose release it does not take.
+/// What a node logs when it refuses a peer's release.
 const VERSION_MISMATCH_HINT: &str = "upgrade the cluster one release at a time";
 
 impl FaultInjector<'_, '_> {
@@ -68,7 +69,8 @@ impl FaultInjector<'_, '_> {
             .await
     }
 
-    /// Starts a node with the previous release, which must end; the others must not notice.
+    /// Starts a node with the previous release. It must exit with an error, and the other nodes
+    /// must keep running.
     async fn check_rollback_is_refused(
         &mut self,
         victim: usize,
@@ -121,10 +123,11 @@ fn shuffle(mut nodes: Vec<usize>, rng: &mut SplitMix64) -> Vec<usize> {
     nodes
 }
 
-/// Waits until all of `nodes` hold as many tickets of each kind. There must be no load.
+/// Waits until all `nodes` hold the same number of tickets of each kind. The load must have
+/// stopped.
 ///
 /// # Errors
-/// When they still differ after a while, with the numbers.
+/// Fails on timeout, with the counts.
 pub(super) async fn wait_for_equal_ticket_counts(
     site: &TestSite<'_>,
     nodes: &[usize],
@@ -155,7 +158,7 @@ async fn wait_for_equal_status(
     }
 }
 
-/// A field of the status of node `index`, which may be busy for a while.
+/// Retries, because the node may be busy.
 async fn fetch_status_field(
     site: &TestSite<'_>,
     index: usize,

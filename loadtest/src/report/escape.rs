@@ -1,11 +1,10 @@
-//! Escapes texts from a record for HTML and Markdown.
+//! Escapes text from a record for HTML and Markdown.
 //!
-//! Promises: the result contains no markup and no control character, so that a record can change
-//! neither page nor terminal. Does not: shorten; records have limits.
+//! The output has no markup or control characters, so a record cannot alter a page or a terminal.
 
 use std::fmt;
 
-/// A text inside an element or a quoted attribute.
+/// Displays text escaped for an element or a quoted attribute.
 pub struct HtmlEscaped<'a>(pub &'a str);
 
 impl fmt::Display for HtmlEscaped<'_> {
@@ -25,7 +24,7 @@ impl fmt::Display for HtmlEscaped<'_> {
     }
 }
 
-/// A text inside a line or a cell of Markdown, or at the beginning of a line.
+/// Escapes text for any position in a Markdown line or table cell.
 pub fn markdown(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     if starts_block(text) {
@@ -63,7 +62,7 @@ fn starts_block(text: &str) -> bool {
     matches!(mark, '#' | '>') || rest.starts_with(' ') || is_rule(mark)
 }
 
-/// A text inside a code span of Markdown; backticks are replaced.
+/// Escapes text for a Markdown code span by replacing backticks.
 pub fn code(text: &str) -> String {
     text.chars()
         .map(printable)

@@ -1,14 +1,10 @@
-//! The last lines of a run on a terminal: the comparisons, the figures that are too slow, and how the
-//! run ended.
-//!
-//! Promises: the same for every command; the end of an interrupted run always differs from that of a complete one,
-//! and a load that did not keep its rate is reported before the end. Does not: explain; that is above it.
+//! The last lines that every command prints: ratios, missed targets and the final status.
 
 use std::fmt::Write as _;
 
 use crate::run::{RATIO_PREFIX, RunCompletion, RunRecord, SHORTFALL_PREFIX};
 
-/// The last lines.
+/// Renders the footer. The status of an interrupted run always differs from that of a complete one.
 pub fn render_footer(run: &RunRecord) -> String {
     let mut text = String::new();
     for figure in &run.figures {

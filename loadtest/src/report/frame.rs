@@ -1,11 +1,10 @@
-//! One plot as SVG inside HTML: grid, ticks, marks, lines, points, legend.
+//! Draws one plot as inline SVG.
 //!
-//! The drawing has no fixed width: horizontal positions are percentages, and only the connecting
-//! lines are stretched (but not their strokes), so that letters keep their size from a phone to
-//! paper. The style sheet sets the colours, by number.
+//! The plot has no fixed width. Horizontal positions are percentages and only the paths are
+//! stretched, so text and strokes keep their size on any screen. The style sheet assigns the
+//! colors.
 //!
-//! Promises: a line has at most about [`BUCKETS`] times two points, and its peaks are kept; every
-//! visible point shows its values under the mouse. Does not: choose axes ([`super::plots`]).
+//! Long lines are downsampled to about twice [`BUCKETS`] points, keeping their peaks.
 
 use std::fmt::Write as _;
 
@@ -16,24 +15,23 @@ use super::template::{render_template, trusted_markup};
 use crate::run::{LineStyle, PlotLine, PlotMark};
 
 const PLOT_TEMPLATE: &str = include_str!("plot.html");
-/// Parts of the horizontal axis; the lowest and the highest point of each are drawn.
+/// Downsampling keeps the lowest and highest point of each bucket.
 const BUCKETS: usize = 600;
-/// Points of a line that show their values under the mouse.
+/// The maximum number of tooltips on a line.
 const MAX_TOOLTIPS: usize = 60;
 /// A line with at most this many points shows each of them.
 const MAX_MARKED_POINTS: usize = 24;
-/// Single points drawn of one line.
+/// The maximum number of dots in a scatter series.
 const MAX_DOTS: usize = 1_500;
 /// Samples that are this many times further apart than usual are not connected.
 const GAP_FACTOR: f64 = 3.5;
-/// Colours in the style sheet.
+/// The number of colors in the style sheet.
 pub const COLOR_COUNT: usize = 8;
-/// Width in which joined lines are written.
+/// The width of the coordinate system for paths.
 const PATH_WIDTH: f64 = 1_000.0;
 
 /// The contents of a plot.
 pub struct PlotFrame<'a> {
-    /// Its title.
     pub title: &'a str,
     /// Name and unit of the vertical axis.
     pub y_title: &'a str,
@@ -53,7 +51,7 @@ pub struct PlotFrame<'a> {
     pub gaps: bool,
     /// Whether this plot shows the numbers of the marks.
     pub numbered: bool,
-    /// The text that a point shows.
+    /// Formats the tooltip of a point.
     pub tooltip: &'a dyn Fn(&PlotLine, (f64, f64)) -> String,
 }
 
@@ -88,7 +86,7 @@ impl PlotFrame<'_> {
         page.push_str(&render_template(PLOT_TEMPLATE, values));
     }
 
-    /// The plot in one sentence, for people who cannot see it.
+    /// Describes the plot for screen readers.
     fn summary(&self) -> String {
         let mut text = format!("{}, {}", self.title, self.y_title);
         for line in self.lines.iter().take(COLOR_COUNT) {
@@ -113,7 +111,7 @@ impl PlotFrame<'_> {
         let contexts = visible.map(|(mark, number)| {
             let x = self.x.position(mark.x) * 100.0;
             let width = mark.until.map(|until| self.x.position(until) * 100.0 - x);
-            // Where numbers would overlap, the list below and the tooltips have to do.
+            // Omit numbers that would overlap. The list and the tooltips still name those marks.
             let numbered = self.numbered && x >= next_free_x;
             if numbered {
                 next_free_x = x + 2.6;
@@ -163,7 +161,7 @@ impl PlotFrame<'_> {
         }
     }
 
-    /// The parts of a line as one path, and the areas below them.
+    /// Returns the SVG paths for a line and for the area below it.
     fn build_paths(&self, line: &PlotLine) -> (String, String) {
         let height = self.height;
         let (mut path, mut area) = (String::new(), String::new());
@@ -223,7 +221,7 @@ impl PlotFrame<'_> {
     }
 }
 
-/// The parts of the line: a part ends where the next sample comes much later than usual.
+/// Splits a line wherever two samples are much farther apart than the median.
 fn split_at_gaps(points: &[(f64, f64)], gaps: bool) -> Vec<&[(f64, f64)]> {
     let spacing = |pair: &[(f64, f64)]| match pair {
         [(a, _), (b, _)] => b - a,
@@ -249,7 +247,7 @@ fn shows_points(line: &PlotLine) -> bool {
     }
 }
 
-/// Some of the points at equal distances, and the highest.
+/// Returns evenly spaced points and the maximum.
 fn tooltip_points(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
     let stride = points.len().div_ceil(MAX_TOOLTIPS).max(1);
     let highest = points.iter().max_by(|a, b| a.1.total_cmp(&b.1));
@@ -262,14 +260,14 @@ fn css_class(number: usize, style: LineStyle) -> String {
         LineStyle::Dashed => " dashed",
         // So that both of two equal measurements are visible.
         LineStyle::Dots if number > 0 => " hollow",
-        // Colours repeat; a repeated one is drawn with short dashes.
+        // Short dashes distinguish a repeated color.
         _ if number >= COLOR_COUNT => " again",
         _ => "",
     };
     format!("c{}{style}", number % COLOR_COUNT)
 }
 
-/// A different shape for each of four successive lines, for people who cannot see the colours.
+/// Cycles through four shapes, so that lines can be distinguished without color.
 fn marker(number: usize) -> &'static str {
     match number % 4 {
         0 => "<circle r=\"4\"/>",

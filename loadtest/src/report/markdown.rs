@@ -1,17 +1,16 @@
-//! The Markdown summary, which a terminal shows as well.
+//! Renders runs as Markdown.
 //!
-//! Promises: columns line up, so that the text is readable without rendering. Does not: show plots;
-//! a series is a row of block characters between zero and its highest value.
+//! Columns are aligned so that the text is readable in a terminal. Plots are omitted, and each time
+//! series becomes a sparkline.
 
 use std::fmt::Write as _;
 
 use super::{escape, number, wording};
 use crate::run::{RunRecord, TableCell, TimeSeries};
 
-/// Number of block characters in a row.
 const SPARKLINE_WIDTH: usize = 48;
 
-/// The summary of the runs.
+/// Renders a summary of each run.
 pub fn render_markdown(runs: &[RunRecord]) -> String {
     let mut text = String::new();
     for (index, run) in runs.iter().enumerate() {
@@ -143,7 +142,7 @@ fn write_row(cells: &[String], widths: &[usize], text: &mut String) {
     text.push_str("|\n");
 }
 
-/// Name, course and highest value of a series.
+/// Returns the name, sparkline and maximum of a series.
 fn sparkline_row(series: &TimeSeries) -> Option<Vec<String>> {
     const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let high = series.points.iter().map(|(_, y)| *y).fold(0.0, f64::max);

@@ -1,15 +1,10 @@
-//! Records of runs as one page for a browser, and as Markdown.
+//! Renders run records as an HTML page or as Markdown.
 //!
-//! The modules: `page` (the HTML page), `template` (how its markup is filled), `markdown` (the summary), `plots` (the choice of
-//! plots), [`frame`] (how a plot is drawn), [`scale`] (axes and ticks), [`number`] and [`wording`] (texts for both), `closing` (the
-//! last lines on a terminal), [`escape`] (so that texts of a record cannot become markup).
+//! A page is self-contained, with no scripts, fonts or network access. All text from a record is
+//! escaped.
 //!
-//! The plots are drawn here, because plot libraries use fixed colours, fixed widths and letters
-//! that shrink with the picture. These plots adapt to light and dark mode, to the width, and to
-//! paper.
-//!
-//! Promises: a page is complete in itself, without scripts, network or fonts; no text of a record
-//! can add markup. Does not: judge; the record contains its verdict.
+//! The plots are drawn here because plotting libraries use fixed colors and widths, and scale text
+//! with the image. These plots adapt to light and dark mode, to the window and to print.
 
 pub mod escape;
 mod footer;

@@ -1,11 +1,10 @@
-//! Numbers as people read them: `10,234`, `0.0417`, `1.5 M`; seconds as `1 min 5 s`.
+//! Formats numbers for reports, such as `10,234`, `0.0417`, `1.5 M` and `1 min 5 s`.
 //!
-//! Promises: at least three significant digits, but no useless ones, and never an exponent for
-//! values that a run can measure. Does not: know units other than seconds.
+//! Values keep at least three significant digits. Only extreme values use an exponent.
 
 use crate::run::UNKNOWN;
 
-/// A value in a table or a tooltip.
+/// Formats a value for a table or tooltip.
 pub fn format_value(number: f64) -> String {
     let magnitude = number.abs();
     if !number.is_finite() {
@@ -34,7 +33,6 @@ pub fn format_value(number: f64) -> String {
     }
 }
 
-/// A count.
 pub fn format_count(number: u64) -> String {
     group_thousands(&number.to_string())
 }
@@ -59,7 +57,6 @@ pub fn format_tick(number: f64, step: f64) -> String {
     format!("{}{suffix}", group_thousands(&format!("{scaled:.places$}")))
 }
 
-/// A duration.
 pub fn format_seconds(seconds: f64) -> String {
     if seconds < 60.0 {
         return format!("{} s", format_value((seconds * 10.0).round() / 10.0));
@@ -83,7 +80,6 @@ pub fn format_seconds(seconds: f64) -> String {
     text.join(" ")
 }
 
-/// Commas between thousands.
 fn group_thousands(digits: &str) -> String {
     let (sign, digits) = match digits.strip_prefix('-') {
         Some(digits) => ("-", digits),

@@ -1,7 +1,7 @@
-//! The HTML page of one run or several.
+//! Renders runs as an HTML page.
 //!
-//! Promises: also well-formed as XML; forbids scripts and network access for itself; begins with
-//! the verdict. Does not: choose plots ([`super::plots`]).
+//! The page starts with the verdict, forbids scripts and network access, and is also well-formed
+//! XML.
 
 use minijinja::{Value, context};
 
@@ -19,7 +19,7 @@ const MAX_CARD_ROWS: usize = 200;
 /// Figures shown as tiles; with several runs, all are in their table.
 const MAX_TILES: usize = 24;
 
-/// The page.
+/// Renders one page for all `runs`.
 pub fn render_page(runs: &[RunRecord]) -> String {
     let title = match runs {
         [run] => run.title.as_str(),
@@ -70,7 +70,6 @@ fn find_figure(run: &RunRecord, name: (&str, &str)) -> Option<f64> {
     found.map(|figure| figure.value)
 }
 
-/// A run as the page shows it.
 fn run_context(run: &RunRecord) -> Value {
     let (sight, sign) = match wording::classify(run) {
         VerdictClass::Passed => ("good", "M5 13l5 5 9-11"),

@@ -1,7 +1,6 @@
-//! Chooses the plots for a record: its own, its latencies, and the values sampled over time.
+//! Lays out the plots of a record: its explicit plots, latency curves and time series.
 //!
-//! Promises: all series share one time axis, with the marks of the run in each of them. Does not:
-//! draw lines ([`super::frame`]).
+//! All time series share one axis and show the marks of the run.
 
 use std::fmt::Write as _;
 
@@ -105,8 +104,8 @@ pub fn draw_latencies(run: &RunRecord, page: &mut String) {
     }
 }
 
-/// The series that share a plot: all of them, those that begin with the same two words, or up to a
-/// fixed number.
+/// Splits latencies into plots with at most one line per color, preferably by the first two words
+/// of their names.
 fn group_latencies<'a>(latencies: &'a [&'a LatencySummary]) -> Vec<&'a [&'a LatencySummary]> {
     fn name_prefix(latency: &LatencySummary) -> Vec<&str> {
         latency.name.split([' ', '_']).take(2).collect()
@@ -163,7 +162,7 @@ fn draw_percentiles(latencies: &[&LatencySummary], unit: &str, page: &mut String
     frame.draw(page);
 }
 
-/// From the median to the highest percentile that at least two answers exceed.
+/// Covers the median up to the highest percentile with enough samples.
 fn percentile_line(latency: &LatencySummary) -> PlotLine {
     let points = latency.percentiles.iter().filter(|(percentile, _)| {
         (50.0..=99.99).contains(percentile) && latency.count >= min_samples(*percentile)
@@ -231,7 +230,6 @@ pub fn draw_series(run: &RunRecord, page: &mut String) {
     }
 }
 
-/// The marks as text.
 fn write_marks(marks: &[PlotMark], is_time: bool, page: &mut String) {
     if marks.is_empty() {
         return;

@@ -1,11 +1,8 @@
-//! Axes: the position of a value between the ends, and the values with a tick.
-//!
-//! Promises: ticks are round numbers, at least two, and never so many that their labels touch; a
-//! linear axis of amounts begins at zero. Does not: draw.
+//! Axis scales, which map values to positions and place ticks at round numbers.
 
 use super::number;
 
-/// Values with a smaller difference count as equal.
+/// Values closer than this are treated as equal.
 const EPSILON: f64 = 1e-9;
 
 /// One axis.
@@ -14,9 +11,8 @@ pub struct AxisScale {
     low: f64,
     high: f64,
     kind: ScaleKind,
-    /// Its ticks.
     pub ticks: Vec<AxisTick>,
-    /// Text after the name of the axis: the unit of the labels, when the axis has chosen it.
+    /// The unit of the labels, if the axis chose one.
     pub unit: &'static str,
 }
 
@@ -31,15 +27,13 @@ enum ScaleKind {
 /// A value with a label.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AxisTick {
-    /// Its position, from 0 to 1.
+    /// From 0 to 1.
     pub position: f64,
-    /// Its label.
     pub label: String,
 }
 
 impl AxisScale {
-    /// From zero, or less when there are negative values, to a round number; with about `count`
-    /// ticks.
+    /// Creates a linear axis that includes zero and has round ends, with about `count` ticks.
     pub fn zero_based(values: impl Iterator<Item = f64>, count: f64) -> Self {
         let (low, high) = min_max(values).unwrap_or((0.0, 1.0));
         let (low, high) = (low.min(0.0), high.max(0.0));
@@ -54,7 +48,7 @@ impl AxisScale {
         Self::linear(low, high, step, 1.0, "")
     }
 
-    /// From the first to the last value, with about `count` ticks.
+    /// Creates a linear axis from the minimum to the maximum, with about `count` ticks.
     pub fn spanning(values: impl Iterator<Item = f64>, count: f64) -> Self {
         let (low, high) = min_max(values).unwrap_or((0.0, 1.0));
         // For populations and numbers of nodes: an axis that would begin just above zero begins at
@@ -75,7 +69,7 @@ impl AxisScale {
         Self::linear(low, high, step, 1.0, "")
     }
 
-    /// Seconds from 0 to `high`, labelled in seconds, minutes or hours.
+    /// Creates an axis from 0 to `high` seconds, labeled in seconds, minutes or hours.
     pub fn time(high: f64, count: f64) -> Self {
         let high = if high > EPSILON { high } else { 1.0 };
         let (unit, seconds) = match high {
@@ -178,7 +172,6 @@ impl AxisScale {
         ((transform(value) - low) / (high - low)).clamp(0.0, 1.0)
     }
 
-    /// Whether `value` has a place on it.
     pub fn contains(&self, value: f64) -> bool {
         let slack = (self.high - self.low).abs() * 1e-9;
         value >= self.low - slack && value <= self.high + slack
@@ -194,7 +187,7 @@ fn min_max(values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
     })
 }
 
-/// The first of `parts` times a power of ten that is at least `least`.
+/// Returns the first mantissa times a power of ten that is at least `min`.
 fn round_step(min: f64, mantissas: &[f64]) -> f64 {
     let power = 10_f64.powf(min.max(1e-12).log10().floor());
     let mantissa = mantissas

@@ -1,13 +1,13 @@
-//! The templates of a page, and the values that fill them.
+//! Renders the HTML templates.
 //!
-//! Promises: inserted values contain no markup, except drawings made here. Lines of a template are joined without
-//! their leading spaces; a blank line is a line break. Does not: read files.
+//! Values are escaped unless they are marked as trusted. Template lines are joined without their
+//! indentation, and a blank line becomes a line break.
 
 use minijinja::{AutoEscape, Environment, Value};
 
 use super::escape::HtmlEscaped;
 
-/// Fills `template`, which ends with a line break.
+/// Renders `template` and appends a newline.
 #[expect(clippy::expect_used, reason = "tests fill all of each template")]
 pub(super) fn render_template(template: &str, values: Value) -> String {
     let mut environment = Environment::new();
@@ -25,7 +25,7 @@ pub(super) fn render_template(template: &str, values: Value) -> String {
     page.expect("a whole template") + "\n"
 }
 
-/// A drawing made here, which is markup.
+/// Exempts markup that this crate generated from escaping.
 pub(super) fn trusted_markup(html: impl Into<String>) -> Value {
     Value::from_safe_string(html.into())
 }

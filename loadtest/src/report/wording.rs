@@ -1,24 +1,18 @@
-//! The texts of a record, for the page and for Markdown.
-//!
-//! Promises: the verdict is a plain sentence that a person who has never seen the program
-//! understands. Does not: escape.
+//! Text that the HTML and Markdown reports share. Callers must escape it.
 
 use super::number;
 use crate::histogram::min_samples;
 use crate::run::{LatencySummary, RunCompletion, RunRecord, TableCell, UNKNOWN};
 
-/// The kinds of verdicts.
+/// How a verdict is presented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VerdictClass {
-    /// Everything that was judged was right.
     Passed,
-    /// Something was wrong.
     Failed,
-    /// Nothing was judged, or only a part ran.
+    /// No response was verified, or the run was interrupted.
     Inconclusive,
 }
 
-/// The kind of this run's verdict.
 pub fn classify(run: &RunRecord) -> VerdictClass {
     let verdict = &run.verdict;
     if !verdict.passed() {
@@ -30,7 +24,7 @@ pub fn classify(run: &RunRecord) -> VerdictClass {
     }
 }
 
-/// One word or two.
+/// Returns the verdict as one word.
 pub fn badge(run: &RunRecord) -> &'static str {
     match classify(run) {
         VerdictClass::Failed => "Failed",
@@ -86,12 +80,11 @@ fn describe_failure_kinds(run: &RunRecord) -> String {
     }
 }
 
-/// `issue_validate` as readable text.
+/// Replaces underscores with spaces.
 pub fn display_name(name: &str) -> String {
     name.replace('_', " ")
 }
 
-/// A cell as text.
 pub fn format_cell(cell: &TableCell) -> String {
     match cell {
         TableCell::Number(number) => number::format_value(*number),
@@ -107,7 +100,7 @@ pub fn format_timestamp(text: &str) -> String {
     }
 }
 
-/// The circumstances of the run, as pairs of name and value; unknown ones are left out.
+/// Returns the known details of the run's environment as pairs of name and value.
 pub fn environment_rows(run: &RunRecord) -> Vec<(&'static str, String)> {
     let environment = &run.environment;
     let memory = match environment.memory_mib {
@@ -148,8 +141,8 @@ pub const PERCENTILES: [(f64, &str); 5] = [
     (100.0, "slowest"),
 ];
 
-/// The value at a percentile, if there were enough answers for it; records of older versions contain it
-/// even with fewer.
+/// Returns a percentile if it has enough samples. Records from older versions contain it
+/// regardless.
 pub fn percentile(latency: &LatencySummary, target: f64) -> Option<f64> {
     if latency.count < min_samples(target) {
         return None;
@@ -159,7 +152,7 @@ pub fn percentile(latency: &LatencySummary, target: f64) -> Option<f64> {
     found.map(|(_, value)| *value)
 }
 
-/// Why some latencies have no percentiles, if that is the case.
+/// Returns a footnote if any percentile has too few samples.
 pub fn undersampled_note(run: &RunRecord) -> Option<String> {
     let is_undersampled = |latency: &LatencySummary| {
         let mut percentiles = PERCENTILES.iter();

@@ -1,24 +1,19 @@
-//! Limits the size of a record, and removes values that are not numbers.
+//! Limits the size of a record and removes non-finite numbers.
 //!
-//! Promises: after [`RunRecord::enforce_limits`] a record is within the limits below and every number in it is
-//! finite; a series that is too long is thinned evenly and keeps its ends, everything else is cut
-//! off with a note. Does not: refuse a record; the reader does that by the size of the file.
+//! Long series are downsampled evenly and keep their first and last points. Other lists are
+//! truncated with a note.
 
 use super::{PlotMark, RunRecord, TableCell, UNKNOWN};
 
-/// Numbers in a record.
 pub const MAX_FIGURES: usize = 1_000;
-/// Tables, plots, latencies, series and notes, each.
+/// The limit for each of tables, plots, latencies, series and notes.
 pub const MAX_SECTIONS: usize = 200;
-/// Columns of a table, lines of a plot, kinds and examples of a verdict.
+/// The limit for table columns, plot lines, and the lists of a verdict.
 pub const MAX_SECTION_ITEMS: usize = 64;
-/// Rows of a table.
 pub const MAX_ROWS: usize = 5_000;
-/// Points of a series or of a line.
+/// The limit for each series or plot line.
 pub const MAX_POINTS: usize = 50_000;
-/// Marks on an axis.
 pub const MAX_MARKS: usize = 500;
-/// Bytes of a text.
 pub const MAX_TEXT_BYTES: usize = 4_096;
 
 impl RunRecord {

@@ -1,7 +1,7 @@
-//! How a command fills a record.
+//! Methods for building a run record.
 //!
-//! Promises: a value that is not a number is left out or becomes a note, so that a record can
-//! always be written. Does not: measure.
+//! Non-finite values are omitted or replaced with a note, so that the record can always be
+//! serialized.
 
 use super::{
     Figure, LatencySummary, LineStyle, LogAxes, Plot, PlotLine, PlotMark, RECORD_FORMAT,
@@ -13,7 +13,7 @@ use crate::histogram::LatencyHistogram;
 use crate::verify::ResponseTally;
 
 impl RunRecord {
-    /// A run without results; `began`, `command` and `seed` are taken from `environment`.
+    /// Creates an empty record. The start time, command and seed come from `environment`.
     pub fn new(kind: RunKind, title: impl Into<String>, environment: RunEnvironment) -> Self {
         Self {
             format: RECORD_FORMAT,
@@ -37,12 +37,11 @@ impl RunRecord {
         }
     }
 
-    /// Adds a number. A value that is not a number is left out with a note.
+    /// Adds a figure, or a note if the value is not finite.
     pub fn add_figure(&mut self, name: &str, value: f64, unit: &str) -> &mut Self {
         self.add_figure_with_note(name, value, unit, "")
     }
 
-    /// Adds a number with a remark.
     pub fn add_figure_with_note(
         &mut self,
         name: &str,
@@ -63,7 +62,6 @@ impl RunRecord {
         self
     }
 
-    /// Adds a count.
     pub fn add_count(&mut self, name: &str, count: u64) -> &mut Self {
         self.add_figure(name, as_f64(count), "")
     }
@@ -109,14 +107,12 @@ impl RunRecord {
         self
     }
 
-    /// Adds a remark.
     pub fn add_note(&mut self, note: impl Into<String>) -> &mut Self {
         self.notes.push(note.into());
         self
     }
 
-    /// Notes a target that was not reached, although no answer was wrong; the last lines of the
-    /// output repeat it.
+    /// Notes a missed target without failing the run. The footer repeats it.
     pub fn note_shortfall(&mut self, message: impl std::fmt::Display) -> &mut Self {
         self.add_note(format!("{SHORTFALL_PREFIX}{message}"))
     }
@@ -127,7 +123,7 @@ impl RunRecord {
         self.fail(format!("ended by an error: {error:#}"))
     }
 
-    /// A run without a judged answer proves nothing, and has not passed.
+    /// Fails the run if it verified no response.
     pub fn require_verified_responses(&mut self) -> &mut Self {
         if self.verdict.verified == 0 && self.verdict.failures.is_empty() {
             self.fail("nothing was measured: no response was checked");
@@ -135,7 +131,7 @@ impl RunRecord {
         self
     }
 
-    /// Notes why the run failed.
+    /// Marks the run as failed.
     pub fn fail(&mut self, reason: impl Into<String>) -> &mut Self {
         self.verdict.failures.push(reason.into());
         self
@@ -143,7 +139,6 @@ impl RunRecord {
 }
 
 impl ReportTable {
-    /// A table without rows.
     pub fn new(title: impl Into<String>, columns: &[&str]) -> Self {
         Self {
             title: title.into(),
@@ -167,7 +162,7 @@ impl ReportTable {
         table
     }
 
-    /// Adds a row, cut or filled to the number of columns.
+    /// Adds a row, truncated or padded to the number of columns.
     pub fn add_row(&mut self, cells: impl IntoIterator<Item = TableCell>) -> &mut Self {
         let mut row: Vec<TableCell> = cells.into_iter().take(self.columns.len()).collect();
         row.resize(self.columns.len(), TableCell::Text(String::new()));
@@ -177,7 +172,7 @@ impl ReportTable {
 }
 
 impl Plot {
-    /// A plot without lines, its axes linear.
+    /// Creates an empty plot with linear axes.
     pub fn new(title: impl Into<String>, x: &str, y: &str) -> Self {
         Self {
             title: title.into(),
@@ -195,7 +190,6 @@ impl Plot {
         self
     }
 
-    /// Adds a line.
     pub fn add_line(&mut self, name: &str, style: LineStyle, points: Vec<(f64, f64)>) -> &mut Self {
         self.lines.push(PlotLine {
             name: name.to_owned(),
@@ -207,7 +201,7 @@ impl Plot {
 }
 
 impl PlotMark {
-    /// A mark at one moment.
+    /// Creates a mark at a single position.
     pub fn new(x: f64, text: impl Into<String>) -> Self {
         Self {
             x,
@@ -239,13 +233,12 @@ impl From<usize> for TableCell {
     }
 }
 
-/// A count as a number of a record.
 #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 pub fn as_f64(count: u64) -> f64 {
     count as f64
 }
 
-/// A number limited to the range of counts, without its fraction.
+/// Truncates toward zero and saturates.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -255,7 +248,7 @@ pub fn as_u64(number: f64) -> u64 {
     number as u64
 }
 
-/// The rate of `count` in `time`; zero when there was no time.
+/// Returns `count / time`, or zero if no time has passed.
 pub fn rate_over(count: u64, time: f64) -> f64 {
     if time > 0.0 {
         as_f64(count) / time

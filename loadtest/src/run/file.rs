@@ -1,10 +1,7 @@
-//! Writes records to files and reads them.
+//! Reads and writes run records.
 //!
-//! Promises: a file is written completely or stays as it was, because the text goes to a temporary file next to it,
-//! which is then renamed. A device or a pipe is written to directly; a symbolic link stays, and the file behind it is
-//! written. On a failure, the message names the file and says what to do, and [`RunRecord::save`] keeps the record in the
-//! folder for temporary files if possible. Reading has a limit. Does not: lock; when two programs write the same file,
-//! the last one wins.
+//! Files are replaced atomically by renaming a temporary file. Symbolic links are followed, and
+//! devices and pipes are written directly. There is no locking, so the last writer wins.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -15,15 +12,14 @@ use serde::Deserialize;
 
 use super::{RECORD_FORMAT, RunRecord};
 
-/// Largest record that is read, in bytes.
 pub const MAX_RECORD_BYTES: u64 = 256 * 1024 * 1024;
 
 impl RunRecord {
-    /// Writes the record; on a failure it is kept in the folder for temporary files.
+    /// Writes the record to `file`.
     ///
     /// # Errors
-    /// When it could not be written to `file`: the reason, what to do, and where the record is
-    /// instead.
+    /// If that fails, tries to save the record in the temporary directory and names that path in
+    /// the error.
     pub fn save(&self, file: &Path) -> anyhow::Result<()> {
         let Err(error) = self.write(file) else {
             return Ok(());
@@ -46,7 +42,7 @@ impl RunRecord {
     /// Reads a record.
     ///
     /// # Errors
-    /// When there is none, or this program cannot read it: the file, the place, and the reason.
+    /// Fails if the file is unreadable, too large or not a supported record.
     pub fn read(file: &Path) -> anyhow::Result<Self> {
         let name = file.display();
         let input = File::open(file).with_context(|| format!("cannot open {name}"))?;
@@ -64,10 +60,10 @@ impl RunRecord {
         Self::parse(&text).with_context(|| format!("{name} is not the record of a run"))
     }
 
-    /// Reads a record from its text.
+    /// Parses a record.
     ///
     /// # Errors
-    /// The place of the mistake, and the reason.
+    /// Fails if the JSON is invalid or has another format version.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         #[derive(Deserialize)]
         struct VersionHeader {
@@ -87,10 +83,10 @@ impl RunRecord {
     }
 }
 
-/// Writes `text` to `file`, completely or not at all; creates the folder.
+/// Replaces `file` with `text`, creating its directory if needed.
 ///
 /// # Errors
-/// When it cannot be written; the contents of `file` are then unchanged.
+/// If the write fails, the previous contents remain.
 pub fn write_atomically(file: &Path, text: &str) -> anyhow::Result<()> {
     let attempt = || -> std::io::Result<()> {
         let folder = file
@@ -109,7 +105,7 @@ pub fn write_atomically(file: &Path, text: &str) -> anyhow::Result<()> {
         let temp = temp_path(&target);
         let result = write_and_sync(&temp, text).and_then(|()| std::fs::rename(&temp, &target));
         if result.is_err() {
-            // An incomplete file would only use up the space that is missing.
+            // The disk may be full, so do not leave a partial file behind.
             let _ = std::fs::remove_file(&temp);
         }
         result

@@ -1,11 +1,7 @@
-//! The record of a run: one JSON format for every command that measures, and for `report`.
+//! The run record: the JSON format that all measuring commands write and `report` reads.
 //!
-//! The modules: [`build`] (how a command fills a record), [`bounds`] (limits, and values that are not
-//! numbers), `file` (reading and writing), [`rates`] (how often something happens in each second). The fields
-//! are a public interface.
-//!
-//! Promises: every written record can be read again; every list has a limit; a reader ignores
-//! unknown fields. Does not: draw.
+//! Its fields are a public interface, and readers ignore unknown ones. [`bounds`] limits every list
+//! and removes non-finite numbers, so that any record that is written can be read back.
 
 pub mod bounds;
 pub mod build;
@@ -19,18 +15,18 @@ use crate::environment::RunEnvironment;
 /// The format that this program writes and reads.
 pub const RECORD_FORMAT: u32 = 1;
 
-/// Text before the ratio in the remark of a figure that was compared.
+/// Starts the note of a figure that was compared with a baseline.
 pub const RATIO_PREFIX: &str = "ratio ";
 /// Text in place of an unknown number.
 pub const UNKNOWN: &str = "–";
-/// Text before a note about a target that was not reached: a rate, or a figure.
+/// Starts a note about a missed rate or threshold.
 pub const SHORTFALL_PREFIX: &str = "short: ";
 
 /// The kind of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunKind {
-    /// A population of people.
+    /// A simulated user population.
     Swarm,
     /// The six published trials.
     Trials,
@@ -45,7 +41,7 @@ pub enum RunKind {
 }
 
 impl RunKind {
-    /// Name for people.
+    /// Returns the name shown in reports.
     pub fn title(self) -> &'static str {
         match self {
             Self::Swarm => "population",
@@ -66,32 +62,28 @@ pub enum RunCompletion {
     #[default]
     #[serde(rename = "whole")]
     Complete,
-    /// By Ctrl-C or by an error: the figures are those of the part that ran.
+    /// Stopped by Ctrl-C or an error. The figures cover the part that ran.
     Interrupted,
 }
 
-/// A complete run.
+/// The results of one run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// [`RECORD_FORMAT`].
     pub format: u32,
-    /// The kind of run.
     pub kind: RunKind,
-    /// One line for people.
     pub title: String,
     /// The command line.
     pub command: String,
     /// Seed of random choices.
     pub seed: u64,
-    /// How many times faster than the clock the population's time ran; 1 for real time.
+    /// The speed of simulated time, where 1 is real time.
     #[serde(default = "one")]
     pub time_scale: f64,
     /// Beginning, RFC 3339 in UTC.
     pub began: String,
-    /// Seconds from beginning to end.
     #[serde(rename = "lasted_s")]
     pub duration_secs: f64,
-    /// How it ended.
     #[serde(default)]
     pub ended: RunCompletion,
     /// Machine, commit and versions.
@@ -99,24 +91,19 @@ pub struct RunRecord {
     /// The most important results.
     #[serde(default)]
     pub figures: Vec<Figure>,
-    /// Tables.
     #[serde(default)]
     pub tables: Vec<ReportTable>,
-    /// Plots.
     #[serde(default)]
     pub plots: Vec<Plot>,
-    /// Latencies.
     #[serde(default)]
     pub latencies: Vec<LatencySummary>,
     /// Values sampled over time.
     #[serde(default)]
     pub series: Vec<TimeSeries>,
-    /// Events with their second; drawn in all series.
+    /// Timed events, drawn in all series.
     #[serde(default)]
     pub marks: Vec<PlotMark>,
-    /// The judgement.
     pub verdict: RunVerdict,
-    /// Remarks.
     #[serde(default)]
     pub notes: Vec<String>,
 }
@@ -125,25 +112,22 @@ fn one() -> f64 {
     1.0
 }
 
-/// One number.
+/// A named numeric result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
     /// Name, as in `issue_validate_of_ceiling`.
     pub name: String,
-    /// Value.
     pub value: f64,
     /// Unit; empty for a ratio or a count.
     #[serde(default)]
     pub unit: String,
-    /// A remark.
     #[serde(default)]
     pub note: String,
 }
 
-/// A table.
+/// A table of results.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReportTable {
-    /// Its title.
     pub title: String,
     /// Headings of the columns, with their units.
     pub columns: Vec<String>,
@@ -155,16 +139,13 @@ pub struct ReportTable {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum TableCell {
-    /// A number.
     Number(f64),
-    /// Text.
     Text(String),
 }
 
-/// A plot.
+/// A line or scatter plot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Plot {
-    /// Its title.
     pub title: String,
     /// Name and unit of the horizontal axis.
     pub x: String,
@@ -173,7 +154,6 @@ pub struct Plot {
     /// Whether each axis is logarithmic.
     #[serde(default)]
     pub log: LogAxes,
-    /// The lines.
     pub lines: Vec<PlotLine>,
     /// Marked moments or positions on the horizontal axis.
     #[serde(default)]
@@ -184,14 +164,10 @@ pub struct Plot {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogAxes {
-    /// None.
     #[default]
     None,
-    /// The horizontal one.
     X,
-    /// The vertical one.
     Y,
-    /// Both.
     Both,
 }
 
@@ -202,7 +178,6 @@ pub struct PlotLine {
     pub name: String,
     /// Points, x and y.
     pub points: Vec<(f64, f64)>,
-    /// How it is drawn.
     #[serde(default)]
     pub style: LineStyle,
 }
@@ -211,7 +186,7 @@ pub struct PlotLine {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LineStyle {
-    /// Joined.
+    /// A solid line.
     #[default]
     Line,
     /// Single points, for measurements.
@@ -223,12 +198,10 @@ pub enum LineStyle {
 /// A position or an interval on the horizontal axis.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlotMark {
-    /// The position.
     pub x: f64,
     /// The end of the interval; absent for a single moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<f64>,
-    /// The text.
     pub text: String,
 }
 
@@ -237,20 +210,18 @@ pub struct PlotMark {
 pub struct LatencySummary {
     /// Kind of request.
     pub name: String,
-    /// How many were measured.
+    /// Number of samples.
     pub count: u64,
     /// Unit of the values.
     pub unit: String,
-    /// Percentile (50, 99.9; 100 for the slowest) and value, rising.
+    /// Pairs of percentile and value in ascending order. Percentile 100 is the maximum.
     pub percentiles: Vec<(f64, f64)>,
 }
 
 /// A value sampled during the run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TimeSeries {
-    /// Name.
     pub name: String,
-    /// Unit.
     #[serde(default)]
     pub unit: String,
     /// Series with the same panel are drawn in one frame; `name` when absent.
@@ -260,25 +231,24 @@ pub struct TimeSeries {
     pub points: Vec<(f64, f64)>,
 }
 
-/// The judgement.
+/// Whether a run passed, and why not.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunVerdict {
-    /// Answers that were judged.
+    /// Responses that were verified.
     #[serde(rename = "judged")]
     pub verified: u64,
-    /// Those that were wrong.
+    /// Responses that were incorrect or missing.
     pub wrong: u64,
-    /// How many wrong answers the run allows, as `faults` does while nodes are dead.
+    /// How many wrong responses are allowed, for example while nodes are down.
     #[serde(rename = "forgiven", default)]
     pub tolerated: u64,
-    /// The mistakes, and how often each happened.
+    /// Failure counts by kind.
     #[serde(default)]
     pub kinds: Vec<(String, u64)>,
-    /// Some of them in detail.
+    /// Descriptions of some failures.
     #[serde(default)]
     pub examples: Vec<String>,
-    /// Why the run failed, apart from wrong answers: a figure beyond its limit, or operations that
-    /// were not done.
+    /// Reasons for failing other than wrong responses, such as an exceeded limit.
     #[serde(default)]
     pub failures: Vec<String>,
 }

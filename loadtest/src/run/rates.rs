@@ -1,16 +1,15 @@
-//! Counts how often something happens in each second of a run.
+//! Counts events per second of a run.
 //!
-//! Promises: counting costs a worker one addition; the counters of all workers can be added.
-//! Limited memory: events after [`MAX_SECONDS`] count in the last second. Does not: read a clock.
+//! Each worker has its own counter, and the counters are merged at the end.
 
 use std::time::Duration;
 
 use super::bounds::MAX_POINTS;
 
-/// Seconds that are counted separately.
+/// Later events are added to the last second.
 pub const MAX_SECONDS: usize = MAX_POINTS;
 
-/// The element at `index` of a list, which grows to hold it.
+/// Returns the element at `index`, extending the list if needed.
 pub(crate) fn entry_or_grow<T: Clone + Default>(list: &mut Vec<T>, index: usize) -> &mut T {
     if list.len() <= index {
         list.resize(index + 1, T::default());
@@ -23,7 +22,7 @@ pub(crate) fn entry_or_grow<T: Clone + Default>(list: &mut Vec<T>, index: usize)
 pub struct PerSecondCounter(Vec<u64>);
 
 impl PerSecondCounter {
-    /// Counts an event this long after the beginning.
+    /// Counts an event that occurred `elapsed` after the start.
     pub fn record(&mut self, elapsed: Duration) {
         let second = usize::try_from(elapsed.as_secs()).unwrap_or(MAX_SECONDS);
         let second = second.min(MAX_SECONDS - 1);
@@ -44,7 +43,7 @@ impl PerSecondCounter {
     /// one.
     #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
     pub fn points(&self, duration: Duration) -> Vec<(f64, f64)> {
-        // Seconds without events count, too, even at the end.
+        // Include trailing seconds without events.
         let length = usize::try_from(duration.as_secs()).unwrap_or(MAX_SECONDS) + 1;
         let zeros = std::iter::repeat(&0);
         let counts = self.0.iter().chain(zeros).take(length.min(MAX_SECONDS));
@@ -55,7 +54,7 @@ impl PerSecondCounter {
             (begin + length / 2.0, *count as f64, length)
         });
         seconds
-            // A rate over so short a time means nothing.
+            // A rate over such a short time would be noise.
             .filter(|(_, _, length)| *length >= 0.2)
             .map(|(at, count, length)| (at, count / length))
             .collect()

@@ -1,7 +1,6 @@
-//! Compares two CAS servers: what an application learns about the same person from each of them.
+//! Compares what two CAS servers release to a service about the same user.
 //!
-//! Promises: sends requests only to the two servers, one at a time, and follows no redirect to an application. Does
-//! not: judge which of them is right.
+//! Requests go only to the two servers, one at a time. Redirects to services are not followed.
 
 mod visit;
 
@@ -14,7 +13,7 @@ use crate::swarm::accounts::TestAccount;
 use visit::{BrowserSession, log_in};
 pub use visit::{ServiceVisit, VisitOutcome};
 
-/// Attributes about the sign-in and not about the person: they differ each time.
+/// These describe the login rather than the user, so they are not compared.
 const AUTHENTICATION_ATTRIBUTES: [&str; 13] = [
     "authenticationDate",
     "authenticationMethod",
@@ -31,37 +30,32 @@ const AUTHENTICATION_ATTRIBUTES: [&str; 13] = [
     "userAgent",
 ];
 
-/// One difference.
+/// One way in which the servers behave differently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ServerDifference {
-    /// Its subject: `who gets in`, `user name`, `attribute mail`.
+    /// What differs, such as `user name` or `attribute mail`.
     #[serde(rename = "about")]
     pub subject: String,
-    /// The old server's answer.
     pub old: String,
-    /// The new server's answer.
     pub new: String,
 }
 
-/// One application, visited by one person.
+/// The results of one user's visit to one service, at both servers.
 #[derive(Debug, Serialize)]
 pub struct VisitComparison {
-    /// Who signed in.
     pub user: String,
-    /// URL of the application.
+    /// The service URL.
     pub service: String,
-    /// The result at the old server.
     pub old: ServiceVisit,
-    /// The result at the new server.
     pub new: ServiceVisit,
     /// Empty when both servers behave in the same way.
     pub differences: Vec<ServerDifference>,
 }
 
-/// Signs `account` in at both servers and visits every application there.
+/// Logs in at both servers and compares a visit to each service.
 ///
 /// # Errors
-/// [`UnhealthyError`] when the account cannot sign in.
+/// [`UnhealthyError`] if the account cannot log in.
 pub async fn compare(
     old: &Harness,
     new: &Harness,
@@ -92,7 +86,7 @@ async fn compare_visit(
     }
 }
 
-/// The differences that an application or a person would notice.
+/// Returns the differences that a service or a user would notice.
 fn find_differences(old: &ServiceVisit, new: &ServiceVisit) -> Vec<ServerDifference> {
     let mut differences = Vec::new();
     let mut compare_field = |subject: &str, old: String, new: String| {

@@ -1,5 +1,4 @@
-//! One person at one server: signs in, requests a ticket, and validates it as the application
-//! would.
+//! Logs a user in at one server, requests tickets, and validates them as a service would.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,39 +13,37 @@ use crate::http::{CallError, HttpRequest, HttpResponse, UrlOrigin};
 use crate::swarm::accounts::TestAccount;
 use crate::virtual_user::VirtualUser;
 
-/// Most pages of the server on the way to an application.
+/// The maximum number of requests before the browser must reach the service.
 const MAX_NAVIGATION_STEPS: usize = 8;
 
-/// How a visit to an application ended.
+/// The result of a visit to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VisitOutcome {
-    /// The application learnt who the person is.
+    /// The service validated its ticket.
     #[serde(rename = "known")]
     Authenticated {
-        /// The user name that it got.
+        /// The user name in the validation response.
         user: String,
         /// The released attributes, with sorted values.
         attributes: BTreeMap<String, Vec<String>>,
     },
-    /// The server issued no ticket, or refused its own.
+    /// The server issued no ticket, or rejected the ticket that it issued.
     Refused {
-        /// The kind of refusal.
         #[serde(rename = "why")]
         reason: String,
     },
-    /// The way leads through another server, such as one for a second factor.
+    /// The server redirected to another server, for example for MFA.
     #[serde(rename = "elsewhere")]
     ExternalRedirect {
-        /// Its address without path.
+        /// Its host and port.
         host: String,
     },
-    /// A page of the server needs an answer from the person.
+    /// The server showed a page that needs user input.
     #[serde(rename = "page")]
     Prompt,
-    /// The answer could not be understood.
+    /// There was no usable response.
     Failed {
-        /// A description of the answer.
         #[serde(rename = "why")]
         reason: String,
     },
@@ -64,39 +61,35 @@ impl fmt::Display for VisitOutcome {
     }
 }
 
-/// One visit.
+/// One user's visit to a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ServiceVisit {
-    /// Name of the person.
     #[serde(skip)]
     pub user: String,
-    /// Whether the server asked for the password, though the person was signed in.
+    /// Whether the server asked for the password despite the existing session.
     #[serde(rename = "asked")]
     pub password_prompted: bool,
-    /// How the visit ended.
     #[serde(rename = "end")]
     pub outcome: VisitOutcome,
 }
 
-/// Where the browser is when no page of the server leads further.
+/// Where the browser ends up after following the server's forms and redirects.
 enum NavigationEnd {
-    /// At the application.
+    /// At the service, with this ticket.
     Ticket(String),
-    /// Anywhere else.
     Other(VisitOutcome),
 }
 
-/// A person who is signed in at a server.
 pub(super) struct BrowserSession<'a> {
     harness: &'a Harness,
     account: &'a TestAccount,
     browser: VirtualUser,
 }
 
-/// Signs in without an application.
+/// Logs in without a service.
 ///
 /// # Errors
-/// [`UnhealthyError`] with the server's answer.
+/// [`UnhealthyError`], with a description of the server's response.
 pub(super) async fn log_in<'a>(
     harness: &'a Harness,
     account: &'a TestAccount,
@@ -133,7 +126,7 @@ pub(super) async fn log_in<'a>(
 }
 
 impl BrowserSession<'_> {
-    /// Visits `service`, which learns who the person is.
+    /// Requests a ticket for `service` and validates it.
     pub(super) async fn visit(&mut self, service: &str) -> ServiceVisit {
         let (password_prompted, landing) = self
             .navigate(login_url(&self.harness.cluster.proxy_url, service))
@@ -149,7 +142,8 @@ impl BrowserSession<'_> {
         }
     }
 
-    /// Continues as a browser does while the server redirects to itself; enters the password once.
+    /// Follows redirects within the server and enters the password at most once. The flag is true
+    /// if it was entered.
     async fn navigate(&mut self, mut url: String) -> (bool, NavigationEnd) {
         let mut password_prompted = false;
         let mut request = HttpRequest::get(&url);
@@ -172,7 +166,7 @@ impl BrowserSession<'_> {
         )
     }
 
-    /// The browser's next request after `answer`, or where it has arrived.
+    /// Returns the browser's next request, or `Err` where navigation ends.
     fn next_request(
         &self,
         url: &str,
@@ -250,7 +244,7 @@ impl BrowserSession<'_> {
             .client
             .call(request_to("p3/serviceValidate"))
             .await;
-        // Servers before CAS 4 have only the older element.
+        // Servers before CAS 4 have only the older endpoint.
         if response
             .as_ref()
             .is_ok_and(|response| response.status == 404)
@@ -289,7 +283,7 @@ fn request_failed(error: CallError) -> NavigationEnd {
     })
 }
 
-/// The ticket in a redirect to an application, whatever else the server changed in the URL.
+/// Extracts the ticket from a redirect, even if the server changed other parts of the service URL.
 fn extract_ticket(location: &str) -> Option<&str> {
     let (_, query) = location.split_once('?')?;
     let query = query.split('#').next().unwrap_or(query);

@@ -1,7 +1,4 @@
-//! A cluster on hosts of its own: nodes behind nginx, all real processes.
-//!
-//! Promises: a started node is ready, or the error names its log; everything is removed when this
-//! is dropped. Does not: inject faults ([`crate::nemesis`]).
+//! Runs Castor nodes and nginx as real processes on virtual hosts.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -28,16 +25,15 @@ use crate::progress::print_status;
 use crate::rng::SplitMix64;
 use crate::totp;
 
-/// Longest time until a node is ready.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Size of the disk on which each node writes its audit file.
 const AUDIT_DISK_OPTIONS: &str = "size=1m";
-/// Keys that earlier releases refuse, as `castor config reference` lists them.
+/// Settings that earlier releases reject, as `castor config reference` lists them.
 const STATE_FOLDER: &str = "state_folder";
 const PRIMARY_LISTEN: &str = "primary_listen";
 
-/// A running site.
+/// A cluster on virtual hosts. Its processes, mounts and cgroups are removed on drop.
 pub struct TestSite<'a> {
     hosts: &'a VirtualHosts,
     files: SiteFiles,
@@ -45,7 +41,7 @@ pub struct TestSite<'a> {
     password: String,
     /// The nodes; those that are not members are not started.
     nodes: Vec<SiteNode>,
-    /// nginx, by the port of its host.
+    /// nginx processes by switch port.
     proxies: BTreeMap<usize, HostProcess>,
     mounts: Vec<PathBuf>,
     cgroups: Vec<PathBuf>,
@@ -61,22 +57,21 @@ pub struct SiteNode {
     process: Option<HostProcess>,
     /// Environment for its next start.
     pub environment: Vec<(String, String)>,
-    /// Configuration keys for its next start, as `--set` takes them.
+    /// `--set` arguments for its next start.
     pub settings: Vec<String>,
     /// Control group for its next start.
     pub cgroup: Option<PathBuf>,
-    /// The program for its next start, when that differs from the others'.
+    /// Overrides the site's binary for its next start.
     pub program: Option<PathBuf>,
-    /// The pipe that gets its output, if a file does not.
+    /// If set, receives its output instead of the log file.
     log_pipe: Option<LogPipe>,
 }
 
 impl<'a> TestSite<'a> {
-    /// Creates the files for `count` nodes, of which `members` name each other as seeds; starts
-    /// nothing.
+    /// Creates the files for `count` nodes, with the first `members` as seeds. Starts no process.
     ///
     /// # Errors
-    /// When the product's commands fail, or a disk cannot be mounted.
+    /// Fails if a `castor` command fails or a disk cannot be mounted.
     pub fn create(
         hosts: &'a VirtualHosts,
         dir: &Path,
@@ -118,7 +113,7 @@ impl<'a> TestSite<'a> {
         Ok(site)
     }
 
-    /// The small disk of node `index`.
+    /// Returns the mount point of the node's small audit disk.
     pub fn audit_folder(&self, index: usize) -> PathBuf {
         self.files.dir.join(node_name(index)).join("audit")
     }
@@ -128,8 +123,10 @@ impl<'a> TestSite<'a> {
         self.files.path(relative)
     }
 
-    /// Adds `count` users with a TOTP app and as many without, before the nodes start. The site's own user gets their
-    /// password, because hashing a real one takes more processor time than all the rest of a load.
+    /// Adds `count` users with TOTP and as many without. Call this before the nodes start.
+    ///
+    /// The test user also gets their cheap password, because a real hash would use more CPU than
+    /// the rest of the load.
     pub(crate) fn add_users(&mut self, count: u64) -> anyhow::Result<()> {
         totp::PASSWORD.clone_into(&mut self.password);
         self.files
@@ -142,21 +139,20 @@ impl<'a> TestSite<'a> {
         Ok(self.path(relative))
     }
 
-    /// The switch.
     pub fn switch(&self) -> &VirtualSwitch {
         self.hosts.switch()
     }
 
-    /// Node `index`.
+    /// Returns the node at `index`.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if the index is out of range.
     pub fn node(&mut self, index: usize) -> anyhow::Result<&mut SiteNode> {
         let message = || format!("there is no {}", node_name(index));
         self.nodes.get_mut(index).with_context(message)
     }
 
-    /// The cluster in the form that all commands use.
+    /// Describes the first `members` nodes as `cluster.json` would.
     pub fn cluster(&self, members: usize) -> ClusterInfo {
         let node = |index: usize| NodeInfo {
             name: node_name(index),
@@ -272,20 +268,20 @@ impl<'a> TestSite<'a> {
         self.client.fetch_ok(&ready).await.is_some()
     }
 
-    /// Whether node `index` answers on a new connection.
+    /// Whether the node responds on a new connection.
     ///
     /// # Errors
-    /// Never once the site was made.
+    /// Fails only if the HTTP client cannot be created.
     pub async fn accepts_connections(&self, index: usize) -> anyhow::Result<bool> {
         let client = HttpClient::new(None, Duration::from_secs(1))?;
         let url = format!("{}/ready", ops_url(index));
         Ok(client.call(HttpRequest::get(url)).await.is_ok())
     }
 
-    /// The status of the cluster according to node `index`.
+    /// Fetches the node's `/status`.
     ///
     /// # Errors
-    /// When it does not answer, or not in JSON.
+    /// Fails if there is no valid JSON response.
     pub async fn status(&self, index: usize) -> anyhow::Result<serde_json::Value> {
         let response = self
             .client
@@ -294,10 +290,10 @@ impl<'a> TestSite<'a> {
         Ok(serde_json::from_slice(&response.body)?)
     }
 
-    /// Runs a command of this release that asks node `index`; what it printed.
+    /// Runs a `castor` command against the node's admin socket and returns its output.
     ///
     /// # Errors
-    /// When it fails, with what it said.
+    /// Fails with the command's error output.
     pub fn run_admin_command(&self, index: usize, command: &[&str]) -> anyhow::Result<String> {
         let socket = self.files.path(&format!("{}/admin.sock", node_name(index)));
         let command = [command, &["--socket", &socket]].concat();
@@ -313,18 +309,18 @@ impl<'a> TestSite<'a> {
         process.with_context(|| format!("{} was not started", node_name(index)))
     }
 
-    /// Starts nginx in front of the nodes `members`, or makes it read its new configuration.
+    /// Starts nginx in front of `members`, or reloads it if it is running.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if nginx cannot be started.
     pub fn start_proxy(&mut self, members: &[usize]) -> anyhow::Result<()> {
         self.start_proxy_at(PROXY_HOST, members, &[])
     }
 
-    /// The same on the host at `port`; the nodes `others` are asked only when `members` fail.
+    /// Starts or reloads nginx on the host at `port`. It uses `backups` only when `members` fail.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if nginx cannot be started.
     pub fn start_proxy_at(
         &mut self,
         port: usize,
@@ -369,7 +365,7 @@ impl<'a> TestSite<'a> {
             log: file("nginx.log").into(),
             pipe: None,
             etc: None,
-            // If it were killed, its workers would keep running.
+            // SIGKILL would leave its workers running.
             parent_death_signal: "TERM",
             cgroup_procs: None,
         };
@@ -380,7 +376,7 @@ impl<'a> TestSite<'a> {
     /// Waits until nginx on the host at `port` serves the login page.
     ///
     /// # Errors
-    /// When it does not in time.
+    /// Fails on timeout, with the nginx error log.
     pub async fn wait_for_proxy(&mut self, port: usize) -> anyhow::Result<()> {
         let url = format!("{}/login", Self::proxy_url(port));
         for _ in 0..200 {
@@ -394,10 +390,10 @@ impl<'a> TestSite<'a> {
         bail!("nginx does not serve {url}: {}", log.unwrap_or_default());
     }
 
-    /// Gives node `index` a control group of its own from its next start on.
+    /// Limits the node's memory with a cgroup, from its next start on.
     ///
     /// # Errors
-    /// When the machine has no such control groups, or refuses.
+    /// Fails if the cgroup cannot be created.
     pub fn limit_memory(&mut self, index: usize, bytes: u64) -> anyhow::Result<()> {
         let name = format!("{NAME_PREFIX}{}-{}", std::process::id(), node_name(index));
         let cgroup = Path::new(MEMORY_CGROUP_DIR).join(name);
@@ -418,7 +414,6 @@ impl<'a> TestSite<'a> {
         Ok(())
     }
 
-    /// The pipe of node `index`.
     pub(crate) fn log_pipe(&mut self, index: usize) -> anyhow::Result<&LogPipe> {
         let pipe = self.node(index)?.log_pipe.as_ref();
         pipe.with_context(|| format!("{} does not log into a pipe", node_name(index)))
@@ -461,15 +456,15 @@ impl<'a> TestSite<'a> {
         }
     }
 
-    /// Ports on the switch: those of the client, of nginx and of these nodes.
+    /// Returns the switch ports of these nodes.
     pub fn ports(nodes: &[usize]) -> Vec<usize> {
         nodes.iter().map(|index| FIRST_NODE_HOST + index).collect()
     }
 
-    /// Port of nginx.
+    /// The switch port of nginx.
     pub const PROXY_PORT: usize = PROXY_HOST;
 
-    /// Port of node `index`.
+    /// Returns the switch port of a node.
     pub fn port(index: usize) -> usize {
         FIRST_NODE_HOST + index
     }

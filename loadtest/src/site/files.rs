@@ -1,7 +1,6 @@
-//! Creates the files of the nodes and of nginx, with Castor's own commands where they exist.
+//! Generates the configuration, keys and certificates of a site in one directory.
 //!
-//! Promises: everything is in one folder; nginx has the configuration that Castor recommends. Does
-//! not: start any other process.
+//! Castor's own commands are used where they exist, and nginx gets the recommended configuration.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -24,7 +23,6 @@ pub const OPS_PORT: u16 = 8444;
 pub(super) const CLUSTER_PORT: u16 = 8445;
 /// Port of `http.primary_listen`.
 pub(super) const PRIMARY_PORT: u16 = 8446;
-/// User who may sign in.
 pub const TEST_USER: &str = "casuser";
 /// The name in the site's web certificate.
 const HOST_NAME: &str = "castor-lab";
@@ -44,7 +42,6 @@ const SERVICE_DEFINITION: &str = r#"{
 /// The folder of a site.
 #[derive(Debug, Clone)]
 pub struct SiteFiles {
-    /// The folder.
     pub dir: PathBuf,
     castor: PathBuf,
 }
@@ -63,10 +60,10 @@ pub fn proxy_folder(port: usize) -> String {
 }
 
 impl SiteFiles {
-    /// Creates everything for `count` nodes, of which the first `seeds` name each other as seeds.
+    /// Creates the files for `count` nodes, with the first `seeds` as seeds.
     ///
     /// # Errors
-    /// When a command of the product fails or a file cannot be written.
+    /// Fails if a `castor` command fails or a file cannot be written.
     pub fn create(
         dir: &Path,
         castor: &Path,
@@ -111,10 +108,11 @@ impl SiteFiles {
         self.dir.join(relative).display().to_string()
     }
 
-    /// Writes nginx.conf for the host at `port`. nginx asks the `backup` addresses only when the `primary` ones fail.
+    /// Writes `nginx.conf` for the host at `port`. The `backup` addresses are used only when the
+    /// `primary` ones fail.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// Fails if the file cannot be written.
     pub fn write_nginx_config(
         &self,
         port: usize,
@@ -216,7 +214,7 @@ impl SiteFiles {
     }
 }
 
-/// What a command of the program prints.
+/// Runs a `castor` command and returns its standard output.
 pub(super) fn run_castor(castor: &Path, arguments: &[&str], input: &str) -> anyhow::Result<String> {
     let message = || format!("cannot run {} (see --castor)", castor.display());
     let mut child = Command::new(castor)

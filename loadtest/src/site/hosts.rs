@@ -1,8 +1,7 @@
-//! The hosts: network namespaces with one TAP device each, connected by the switch.
+//! Virtual hosts: network namespaces that each have one TAP device on the switch.
 //!
-//! Promises: names are `castor-lab-PID-HOST`; the namespaces are removed when this is dropped, and
-//! those of processes that no longer exist are removed before new ones are created. Without root or
-//! `/dev/net/tun` it fails before it creates anything. Does not: run programs in them.
+//! Namespaces are named `castor-lab-PID-HOST` and are removed on drop. Hosts are identified by
+//! their switch port.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -19,7 +18,7 @@ use super::leftovers;
 use super::switch::VirtualSwitch;
 use crate::progress::print_status;
 
-/// Beginning of the names of everything that is created.
+/// The prefix of every resource that a site creates.
 pub(super) const NAME_PREFIX: &str = "castor-lab-";
 /// Port of the load generator's host.
 pub const CLIENT_HOST: usize = 0;
@@ -27,7 +26,8 @@ pub const CLIENT_HOST: usize = 0;
 pub const PROXY_HOST: usize = 1;
 /// Port of the first node's host.
 pub const FIRST_NODE_HOST: usize = 2;
-/// The kernel has one table of neighbours for all namespaces, and by default begins to drop entries at this number.
+/// The kernel has one neighbor table for all namespaces, and by default starts dropping entries at
+/// this size.
 const MAX_NEIGHBORS: usize = 512;
 
 /// The hosts and the switch. The switch is dropped first: its devices end with it, and the namespaces are then
@@ -40,16 +40,19 @@ pub struct VirtualHosts {
 /// Names of the namespaces, which are removed with this value.
 struct Namespaces(Vec<String>);
 
-/// Address of the host at `port`, the same in every site, because it cannot be seen from outside.
+/// Returns the address of the host at `port`. All sites use the same addresses, which are invisible
+/// from outside.
 pub fn address(port: usize) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, u8::try_from(port + 1).unwrap_or(u8::MAX))
 }
 
 impl VirtualHosts {
-    /// Creates hosts for the load generator, nginx and `nodes` nodes.
+    /// Creates hosts for the load generator, nginx and `nodes` nodes, after removing leftovers of
+    /// killed runs.
     ///
     /// # Errors
-    /// Without root, `/dev/net/tun` or the program `ip`, and when the kernel refuses.
+    /// Fails before creating anything without root, `/dev/net/tun` or `ip`, and later if the kernel
+    /// refuses.
     pub fn create(nodes: usize, seed: u64) -> anyhow::Result<Self> {
         check_prerequisites()?;
         leftovers::remove_all()?;
@@ -84,7 +87,6 @@ impl VirtualHosts {
         self.names.0.get(port).map_or("", String::as_str)
     }
 
-    /// The switch between them.
     pub fn switch(&self) -> &VirtualSwitch {
         &self.switch
     }
@@ -123,7 +125,7 @@ fn mac(port: usize) -> String {
     format!("02:00:00:00:00:{port:02x}")
 }
 
-/// Tells each host the hardware addresses of all others. Permanent entries do not count against the kernel's limit.
+/// Gives each host permanent ARP entries for all others. These are exempt from the kernel's limit.
 fn add_static_neighbors(names: &[String]) -> anyhow::Result<()> {
     for (own_port, name) in names.iter().enumerate() {
         let mut ip = Command::new("ip");
@@ -159,7 +161,6 @@ fn check_prerequisites() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs `ip`.
 pub(super) fn run_ip(arguments: &[&str]) -> anyhow::Result<()> {
     let output = Command::new("ip").args(arguments).output();
     let output = output.context("cannot run ip")?;

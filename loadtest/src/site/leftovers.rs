@@ -1,7 +1,7 @@
-//! Removes what earlier runs left behind because they were killed.
+//! Removes the mounts, directories, cgroups and namespaces of killed runs.
 //!
-//! Promises: removes only things with the id of a process that no longer exists; mounts first, then
-//! folders. Does not: end processes; the kernel did that when their run was killed.
+//! A resource is removed only if the process id in its name no longer exists. The kernel has
+//! already ended the run's child processes.
 
 use std::path::{Path, PathBuf};
 
@@ -12,18 +12,18 @@ use super::hosts::{NAME_PREFIX, run_ip};
 use crate::progress::print_status;
 
 const NETNS_DIR: &str = "/run/netns";
-/// The folder for control groups of memory, in version 1 of control groups.
+/// The memory controller of cgroup v1.
 pub(super) const MEMORY_CGROUP_DIR: &str = "/sys/fs/cgroup/memory";
 
-/// The folder of the run of process `process`.
+/// Returns the working directory of the run with this process id.
 pub fn run_dir(pid: u32) -> PathBuf {
     std::env::temp_dir().join(format!("{NAME_PREFIX}{pid}"))
 }
 
-/// Removes all of it.
+/// Removes all leftovers, starting with the mounts.
 ///
 /// # Errors
-/// When something cannot be removed.
+/// Fails if one cannot be removed.
 pub(super) fn remove_all() -> anyhow::Result<()> {
     for mount in leftover_mounts()? {
         let result = unmount(&mount, UnmountFlags::DETACH);

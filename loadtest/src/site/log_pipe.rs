@@ -84,7 +84,7 @@ impl LogPipe {
         lock(&self.reader).drain();
     }
 
-    /// Reads again.
+    /// Resumes reading after a stall.
     pub(crate) fn resume(&self) {
         lock(&self.reader).is_stalled = false;
     }

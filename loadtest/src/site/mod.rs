@@ -1,12 +1,8 @@
-//! A site: several hosts on one machine, each with its own network.
+//! A test site: virtual hosts on one machine, connected by a switch in user space.
 //!
-//! The modules: [`switch`] (frames between the hosts), [`hosts`] (network namespaces), [`files`] (the files of nodes and nginx),
-//! [`processes`] (nodes and nginx), [`cluster`] (everything together), [`leftovers`] (what killed runs left behind),
-//! `log_pipe` (output that can go unread), `name_servers` (slow DNS).
-//!
-//! Promises: every interface, namespace, mount and folder has the id of this process in its name or
-//! is inside one that has; all are removed by these names in any case, and those of a killed run are
-//! removed by the next one. Does not: touch the machine's own network.
+//! Each host is a network namespace, and the machine's own network is never changed. Every
+//! interface, namespace, mount and directory is named after this process or lives inside one that
+//! is. This lets the next run clean up after a killed one (see [`leftovers`]).
 
 pub mod cluster;
 pub mod files;
@@ -21,5 +17,4 @@ pub mod switch;
 pub use cluster::TestSite;
 pub use hosts::VirtualHosts;
 
-/// Most nodes of a cluster.
 pub const MAX_NODES: i64 = 30;

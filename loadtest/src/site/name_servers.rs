@@ -17,7 +17,7 @@ const NXDOMAIN: u8 = 3;
 
 /// The two name servers, which end when this is dropped.
 pub(super) struct NameServers {
-    /// Bound and never read. A closed port would be no silence: the kernel would refuse the query at once.
+    /// Bound but never read. With a closed port, the kernel would reject queries immediately.
     silent: UdpSocket,
     etc: PathBuf,
     nodes: usize,

@@ -1,7 +1,6 @@
-//! Programs that run inside a host: the nodes and nginx.
+//! Runs programs inside a virtual host.
 //!
-//! Promises: each is a child of this program and dies with it, even after `kill -9`; signals go
-//! only to its own process id. Does not: decide when to start or stop.
+//! Each is a child of the load tester and exits with it, even after `kill -9`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-/// The settings of a program on a host.
+/// Describes how to start a program on a host.
 #[derive(Debug, Clone)]
 pub struct ProcessSpec {
     /// Its name in messages.
@@ -21,7 +20,7 @@ pub struct ProcessSpec {
     pub host: String,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// Environment variables in addition to this program's.
+    /// Additional environment variables.
     pub environment: Vec<(String, String)>,
     /// File to which its output is appended.
     pub log: PathBuf,
@@ -29,9 +28,9 @@ pub struct ProcessSpec {
     pub pipe: Option<PathBuf>,
     /// Folder with files that replace those of `/etc`, for this program only.
     pub etc: Option<PathBuf>,
-    /// Signal it gets when this program is killed.
+    /// The signal that it receives when the load tester dies.
     pub parent_death_signal: &'static str,
-    /// File that gets its process id before it starts, such as that of a control group.
+    /// The `cgroup.procs` file to which its process id is written before it starts.
     pub cgroup_procs: Option<PathBuf>,
 }
 
@@ -44,15 +43,15 @@ pub struct HostProcess {
 }
 
 impl ProcessSpec {
-    /// Starts it.
+    /// Starts the program.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the log cannot be opened or the process cannot be spawned.
     pub fn start(&self) -> anyhow::Result<HostProcess> {
         let output = self.pipe.as_ref().unwrap_or(&self.log);
         let log = File::options().create(true).append(true).open(output);
         let log = log.with_context(|| format!("cannot write {}", output.display()))?;
-        // ip replaces itself by setpriv, and that by the program, so the process id stays the same.
+        // `ip` and `setpriv` both exec their argument, so the process id stays the same.
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.host]);
         command.args(["setpriv", "--pdeathsig", self.parent_death_signal]);
@@ -96,26 +95,26 @@ impl HostProcess {
     /// Sends a signal.
     ///
     /// # Errors
-    /// When it does not run any more.
+    /// Fails if the process has exited.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let pid = self.raw_pid()?;
         kill_process(pid, signal).with_context(|| format!("signal to {}", self.name))
     }
 
-    /// Its process id.
+    /// Returns the process id.
     ///
     /// # Errors
-    /// When it does not run any more.
+    /// Fails if the process has exited.
     pub fn raw_pid(&self) -> anyhow::Result<Pid> {
         let pid = self.child.id().and_then(|pid| i32::try_from(pid).ok());
         let pid = pid.and_then(Pid::from_raw);
         pid.with_context(|| format!("{} ended: see {}", self.name, self.log.display()))
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// When it does not within `bound`.
+    /// Fails on timeout.
     pub async fn wait_for_exit(&mut self, timeout: Duration) -> anyhow::Result<ExitStatus> {
         match tokio::time::timeout(timeout, self.child.wait()).await {
             Ok(status) => Ok(status?),
@@ -123,7 +122,6 @@ impl HostProcess {
         }
     }
 
-    /// Whether it ended by itself.
     pub fn has_exited(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }

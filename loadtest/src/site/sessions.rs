@@ -1,6 +1,4 @@
-//! Synthetic sessions on a site, made as `castor demo --fill` makes them.
-//!
-//! Promises: only the first node of the site's own cluster is asked. Does not: sign anybody in.
+//! Creates synthetic sessions through the first node's admin socket, as `castor demo --fill` does.
 
 use std::time::Duration;
 
@@ -12,17 +10,16 @@ use super::TestSite;
 use super::files::node_name;
 use crate::stop::StopSignal;
 
-/// Sessions for each request, and the longest time for them.
 const BATCH_SIZE: u64 = 2_000;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes of an answer that are read.
 const MAX_RESPONSE_BYTES: u64 = 4_096;
 
 impl TestSite<'_> {
-    /// Lets the first node make synthetic sessions from its next start on. It does so only in a folder with the mark of a demo.
+    /// Allows the first node to create synthetic sessions from its next start on. This requires a
+    /// demo marker file.
     ///
     /// # Errors
-    /// When the mark cannot be written.
+    /// Fails if the marker cannot be written.
     pub fn allow_synthetic_sessions(&mut self) -> anyhow::Result<()> {
         let marker = self.path("demo.json");
         std::fs::write(&marker, r#"{"version": 1, "nodes": []}"#).context(marker)?;
@@ -31,10 +28,10 @@ impl TestSite<'_> {
         Ok(())
     }
 
-    /// Makes `count` sessions.
+    /// Creates `count` sessions.
     ///
     /// # Errors
-    /// When the node refuses or does not answer.
+    /// Fails if the node refuses or does not respond.
     pub async fn create_synthetic_sessions(
         &self,
         count: u64,

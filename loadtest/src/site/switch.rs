@@ -1,9 +1,7 @@
-//! An Ethernet switch in user space: each port is the TAP device of a host, each direction between
-//! two ports has its own delay, jitter, loss and cut.
+//! An Ethernet switch in user space that connects the TAP devices of the hosts.
 //!
-//! Promises: random choices come from one seed, so that the same frames are treated in the same
-//! way; at most [`MAX_QUEUED_FRAMES`] frames wait, and further ones are dropped and counted. Does not:
-//! limit the rate or change frames.
+//! Each direction between two ports has its own delay, jitter and loss, and can be cut. Random
+//! choices are seeded, so the same frames get the same treatment. Bandwidth is not limited.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,7 +18,7 @@ use crate::clock;
 use crate::lock::lock;
 use crate::rng::SplitMix64;
 
-/// Frames that may be on their way.
+/// Further frames are dropped and counted.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 /// Longest frame; TAP devices have an MTU of 1500.
 const MAX_FRAME_BYTES: usize = 2048;
@@ -29,16 +27,14 @@ const MAX_POLL_TIMEOUT: Duration = Duration::from_millis(100);
 /// Frames taken from one port before the next port has its turn.
 const BURST: usize = 64;
 
-/// One direction between two ports.
+/// The conditions in one direction between two ports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LinkConditions {
     /// Whether the link is cut.
     pub cut: bool,
-    /// Delay.
     pub delay: Duration,
     /// Largest additional random delay.
     pub jitter: Duration,
-    /// Lost frames, in thousandths.
     pub loss_per_mille: u16,
 }
 
@@ -114,7 +110,6 @@ impl VirtualSwitch {
         }
     }
 
-    /// The counters so far.
     pub fn counters(&self) -> &SwitchCounters {
         &self.counts
     }
@@ -130,7 +125,7 @@ impl Drop for VirtualSwitch {
     }
 }
 
-/// A frame on its way: its arrival time, its number, its port.
+/// Arrival time, sequence number, destination port and contents.
 type QueuedFrame = Reverse<(Instant, u64, usize, Arc<[u8]>)>;
 
 /// Decides what happens to each frame, without access to the devices.
@@ -143,7 +138,7 @@ struct FrameScheduler {
 }
 
 impl FrameScheduler {
-    /// Takes a frame that came from `port`.
+    /// Queues a frame from `port` for its destinations.
     fn forward(&mut self, port: usize, frame: &[u8], now: Instant) {
         let ports = lock(&self.links).len();
         let Some(&[first, .., last]) = frame.get(..6) else {
@@ -214,8 +209,9 @@ struct SwitchThread {
 
 impl SwitchThread {
     fn run(&mut self) {
-        // A real network does not wait for a processor. Among thirty busy nodes this thread would, and the devices would drop
-        // frames. Linux changes only the calling thread; where it refuses, small sites still work.
+        // Raise this thread's priority. Among thirty busy nodes it would otherwise wait for a CPU,
+        // and the devices would drop frames. On Linux this affects only the calling thread. Small
+        // sites work even if it fails.
         let _ = rustix::process::setpriority_process(None, -20);
         let mut frame = vec![0; MAX_FRAME_BYTES];
         while !self.stop.load(Ordering::Relaxed) {

@@ -1,6 +1,6 @@
-//! The accounts that users sign in with, from a TOML file or from `cluster.json`.
+//! The accounts with which virtual users log in.
 //!
-//! Promises: no password appears in a message or in `Debug`. Does not: create accounts on a server.
+//! They must already exist on the server. Passwords never appear in errors or `Debug` output.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,15 +14,14 @@ use crate::cas::validation::Attributes;
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_ACCOUNTS: usize = 100_000;
 
-/// One account.
+/// Credentials, and what validations must return for them.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestAccount {
-    /// User name to sign in with.
+    /// The login name.
     pub user: String,
-    /// Its password.
     password: String,
-    /// The user name that applications must get; `user` when absent.
+    /// The user name that validations must return. Defaults to `user`.
     #[serde(default)]
     pub principal: Option<String>,
     /// Attributes that must be released with exactly these values; all others are ignored.
@@ -55,7 +54,7 @@ impl TestAccount {
         }
     }
 
-    /// The right password, or a wrong one.
+    /// Returns the password, or a deliberately wrong one.
     pub fn password(&self, wrong: bool) -> String {
         if wrong {
             format!("{}-but-wrong", self.password)
@@ -64,7 +63,7 @@ impl TestAccount {
         }
     }
 
-    /// The user name that applications must get.
+    /// Returns the user name that validations must return.
     pub fn principal(&self) -> &str {
         self.principal.as_deref().unwrap_or(&self.user)
     }

@@ -1,13 +1,12 @@
-//! The source addresses of connections.
+//! Source addresses for connections.
 //!
-//! Promises: refuses a range that is so large that it must be a mistake. Does not: create addresses; on
-//! Linux, all of 127.0.0.0/8 exist.
+//! The addresses must already exist on this machine. On Linux, all of 127.0.0.0/8 does.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
-/// Most addresses in a range.
+/// A larger range is assumed to be a typo.
 const MAX_RANGE_SIZE: u32 = 65_536;
 
 /// A range of IPv4 addresses, or the system's choice.
@@ -20,8 +19,7 @@ pub enum SourceAddresses {
 }
 
 impl SourceAddresses {
-    /// The address of user or application number `index`; after the last address the first one
-    /// follows.
+    /// Returns the address for user or service `index`, wrapping around.
     pub fn select(self, index: u32) -> Option<IpAddr> {
         match self {
             Self::Any => None,

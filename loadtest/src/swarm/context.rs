@@ -1,7 +1,4 @@
-//! Shared by all users of a run: its clock, its end, and the observations.
-//!
-//! Promises: waiting users are woken when the run ends; a run without any more right answers ends
-//! early, with a message. Does not: hold a lock while it waits.
+//! The simulated clock, stop signal and statistics that all users of a run share.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -16,31 +13,26 @@ use super::target::{ServiceClient, SwarmTarget};
 use crate::clock;
 use crate::lock::lock;
 
-/// A run is given up after this many wrong answers in a row, plus the number of users.
+/// A run aborts after this many consecutive failures, plus one per user.
 const BASE_FAILURE_LIMIT: u64 = 50;
 
-/// Why a run ended.
+/// Why a run ended early.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EarlyStop {
-    /// It was interrupted.
     Interrupted,
-    /// No answer was right any more.
+    /// Too many consecutive requests failed.
     Aborted(String),
 }
 
-/// The shared state of all users.
 pub(super) struct SwarmContext {
-    /// Seed of all choices.
     pub(super) seed: u64,
-    /// Share of used tickets that are tried again.
+    /// The share of used tickets that are replayed.
     pub(super) replay_share: f64,
-    /// The server that they use.
     pub(super) target: SwarmTarget,
-    /// The applications they visit.
     pub(super) services: Vec<ServiceClient>,
-    /// Seconds of the population when it ends.
+    /// The end of the run, in simulated seconds.
     pub(super) ends_at: f64,
-    /// Wrong answers in a row after which it is given up.
+    /// The number of consecutive failures that aborts the run.
     failure_limit: u64,
     start: Instant,
     scale: f64,
@@ -72,13 +64,13 @@ impl SwarmContext {
         }
     }
 
-    /// The clock time for second `at` of the population.
+    /// Converts simulated seconds to real time.
     pub(super) fn instant(&self, at: f64) -> Instant {
         let offset = Duration::try_from_secs_f64(at / self.scale).unwrap_or(Duration::MAX / 4);
         self.start + offset
     }
 
-    /// The clock time for second `at`, when a step that was due then begins; records how late it is.
+    /// Records the start delay of a step scheduled for `at`, and returns that time as an instant.
     pub(super) fn begin_step(&self, at: f64) -> Instant {
         let due = self.instant(at);
         let delay = clock::since(due);
@@ -101,12 +93,12 @@ impl SwarmContext {
         stats.record_events(self.now(), self.ends_at, counts);
     }
 
-    /// Seconds since the population began.
+    /// Returns the simulated seconds since the start.
     pub(super) fn now(&self) -> f64 {
         clock::since(self.start).as_secs_f64() * self.scale
     }
 
-    /// Waits until second `at` of the population; returns false when the run has ended.
+    /// Waits until simulated second `at`. Returns false if the run is stopped first.
     pub(super) async fn wait_until(&self, at: f64) -> bool {
         let mut stop = self.stop.subscribe();
         if stop.borrow().is_some() {
@@ -118,7 +110,7 @@ impl SwarmContext {
         }
     }
 
-    /// Ends the run early; the first reason counts.
+    /// Stops the run and wakes all waiting users. Only the first reason is kept.
     pub(super) fn stop(&self, reason: EarlyStop) {
         self.stop.send_if_modified(|stop| {
             let first = stop.is_none();
@@ -129,17 +121,16 @@ impl SwarmContext {
         });
     }
 
-    /// Why the run ended early.
     pub(super) fn stop_reason(&self) -> Option<EarlyStop> {
         self.stop.borrow().clone()
     }
 
-    /// Changes the observations.
     pub(super) fn with_stats<T>(&self, update: impl FnOnce(&mut SwarmStats) -> T) -> T {
         update(&mut lock(&self.stats))
     }
 
-    /// Judges an answer; `what` returns whether it was right.
+    /// Runs `check`, which returns whether a response was correct, and aborts the run after too
+    /// many failures.
     pub(super) fn record_response(&self, check: impl FnOnce(&mut SwarmStats) -> bool) -> bool {
         let is_correct = self.with_stats(check);
         if is_correct {
@@ -157,7 +148,7 @@ impl SwarmContext {
         false
     }
 
-    /// The next node to ask, in turn.
+    /// Selects the nodes in round-robin order.
     pub(super) fn next_node_url(&self) -> Option<&str> {
         let urls = &self.target.replay_urls;
         let sequence = self.replays.fetch_add(1, Ordering::Relaxed);
@@ -166,7 +157,6 @@ impl SwarmContext {
         urls.get(index).map(String::as_str)
     }
 
-    /// Ends the run; returns the target and the observations.
     pub(super) fn into_parts(self) -> (SwarmTarget, SwarmStats) {
         let stats = self.stats.into_inner();
         (self.target, stats.unwrap_or_else(PoisonError::into_inner))

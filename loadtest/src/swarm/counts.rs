@@ -1,7 +1,4 @@
-//! Counts events by kind and by minute of the population's time.
-//!
-//! Promises: each event counts once, in the given minute; there are at most [`MAX_BUCKETS`]
-//! minutes, and later events count in the last one. Does not: judge.
+//! Counts events by kind and by minute of simulated time.
 
 use std::ops::AddAssign;
 
@@ -11,7 +8,7 @@ use super::scenario::MAX_MINUTES;
 use crate::run::build::{as_f64, as_u64};
 use crate::run::rates::entry_or_grow;
 
-/// Minutes that are counted separately.
+/// Later events are added to the last minute.
 const MAX_BUCKETS: usize = MAX_MINUTES as usize;
 
 /// Numbers of events.
@@ -19,7 +16,7 @@ const MAX_BUCKETS: usize = MAX_MINUTES as usize;
 pub struct EventCounts {
     /// Sessions that began: TICKET_GRANTING_TICKET_CREATED.
     pub logins: u64,
-    /// Sign-ins with a wrong password, refused: AUTHENTICATION_FAILED.
+    /// Logins with a wrong password: AUTHENTICATION_FAILED.
     pub failed_logins: u64,
     /// Tickets: SERVICE_TICKET_CREATED.
     pub tickets: u64,
@@ -27,7 +24,7 @@ pub struct EventCounts {
     pub validations: u64,
     /// Sessions that were ended: TICKET_GRANTING_TICKET_DESTROYED.
     pub logouts: u64,
-    /// Passwords that a program checked without a session; like sessions, they are
+    /// Passwords checked by an API client, without a session. Like logins, these are
     /// AUTHENTICATION_SUCCESS.
     pub password_checks: u64,
     /// Tickets that were refused, as expected: SERVICE_TICKET_NOT_CREATED.
@@ -86,7 +83,6 @@ impl MinuteCounts {
             })
     }
 
-    /// Minute by minute.
     pub fn as_slice(&self) -> &[EventCounts] {
         &self.0
     }

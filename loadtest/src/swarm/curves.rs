@@ -1,6 +1,4 @@
-//! Turns the samples of populations into curves over the seconds of a record.
-//!
-//! Promises: successive runs share one axis. Does not: draw.
+//! Converts the samples of one or more consecutive runs into time series on a shared axis.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +9,7 @@ use crate::run::{PlotMark, RunRecord};
 
 const MIB: f64 = 1_048_576.0;
 
-/// Requests, processor, memory, latencies and lag over time.
+/// Request rate, CPU, memory, latency and replication lag over time.
 #[derive(Default)]
 pub struct SeriesBuilder {
     requests: Vec<(f64, f64)>,
@@ -76,7 +74,6 @@ impl SeriesBuilder {
         }
     }
 
-    /// Puts the curves into a record.
     pub fn add_to_record(self, run: &mut RunRecord) {
         run.add_series("requests", "1/s", self.requests);
         if !self.cores.is_empty() {

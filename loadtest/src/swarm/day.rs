@@ -1,8 +1,7 @@
-//! A day with given numbers of events: when each session begins, and what happens in it.
+//! Plans a day of visits from given event counts.
 //!
-//! Promises: the numbers are exact, whatever the seed; the times follow the curve. Uses no clock and no
-//! network. Does not: hold a whole day in memory: sessions are created one after the other, in the order in
-//! which they begin.
+//! The counts are exact for any seed, and start times follow an hourly curve. Visits are generated
+//! lazily in chronological order.
 
 use anyhow::bail;
 use serde::Deserialize;
@@ -11,23 +10,21 @@ use super::scenario::check_range;
 use crate::rng::SplitMix64;
 use crate::run::build::as_f64;
 
-/// Hours of a day.
 pub const HOURS: usize = 24;
 const HOUR_SECS: f64 = 3600.0;
-/// Seconds of a day.
 pub const DAY_SECS: f64 = 86_400.0;
-/// Most events of one kind.
+/// The limit for each kind of event.
 const MAX_EVENTS: u64 = 10_000_000;
 
-/// A day.
+/// A scenario that reproduces the event counts of one day.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DayScenario {
-    /// Its description, in a sentence.
+    /// A one-sentence description.
     pub about: String,
     /// Number of accounts that are used.
     pub accounts: u16,
-    /// Number of applications that are used.
+    /// Number of services that are used.
     pub services: u16,
     /// Share of the sessions that begin in each hour.
     pub curve: Vec<f64>,
@@ -37,7 +34,7 @@ pub struct DayScenario {
     pub events: AuditEventCounts,
 }
 
-/// The nine numbers, by their names in the audit record.
+/// Counts of the nine CAS audit events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditEventCounts {
@@ -93,7 +90,7 @@ impl AuditEventCounts {
     }
 }
 
-/// The purpose of a ticket request.
+/// What happens to a requested ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TicketUse {
     /// It is never validated.
@@ -102,7 +99,7 @@ pub enum TicketUse {
     Validated,
     /// It is validated twice.
     Replayed,
-    /// The ticket is refused, because this person may not use the application.
+    /// No ticket is issued, because the user may not access the service.
     Denied,
 }
 
@@ -111,44 +108,41 @@ pub enum TicketUse {
 pub struct PlannedTicket {
     /// Seconds since midnight.
     pub at: f64,
-    /// The application.
+    /// Index of the service.
     pub service: usize,
-    /// What happens to it.
     pub usage: TicketUse,
 }
 
-/// One visit of a person or a program.
+/// One visit by a user or an API client.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlannedVisit {
     /// Seconds since midnight.
     pub at: f64,
-    /// The account.
+    /// Index of the account.
     pub account: usize,
-    /// What happens.
     pub kind: VisitKind,
 }
 
 /// The kinds of visits.
 #[derive(Debug, Clone, PartialEq)]
 pub enum VisitKind {
-    /// A sign-in with a wrong password, and nothing else.
+    /// A login with a wrong password.
     WrongPassword,
-    /// A program checks a password; no session begins.
+    /// An API client checks a password without creating a session.
     PasswordCheck,
-    /// A session.
+    /// A login, followed by ticket requests.
     Session {
         /// The tickets, in the order in which they are requested.
         tickets: Vec<PlannedTicket>,
-        /// The time of the sign-out, if there is one.
         logout_at: Option<f64>,
     },
 }
 
 impl DayScenario {
-    /// Whether every value is in range, and one day can have these numbers.
+    /// Checks that all values are in range and the counts are consistent.
     ///
     /// # Errors
-    /// The first mistake.
+    /// Reports the first invalid value.
     pub fn validate(&self) -> anyhow::Result<()> {
         if self.accounts == 0 || self.services == 0 {
             bail!("accounts and services must be at least 1");
@@ -206,7 +200,6 @@ impl DayScenario {
         Ok(())
     }
 
-    /// The number of visits.
     pub fn visit_count(&self) -> u64 {
         self.events.authentication_success + self.events.authentication_failed
     }
@@ -216,7 +209,8 @@ impl DayScenario {
         let mut rng = SplitMix64::new(seed);
         let total = self.visit_count();
         (0..total).map(move |number| {
-            // Spread evenly under the curve, each at a random position in its share.
+            // Stratified sampling: each visit gets a random position within its own share of the
+            // curve.
             let at = self.start_time((as_f64(number) + rng.next_f64()) / as_f64(total));
             let account = rng.below(usize::from(self.accounts));
             let kind = self.plan_visit(number, at, &mut rng);
@@ -293,14 +287,15 @@ impl DayScenario {
     }
 }
 
-/// When `some` are spread evenly over `all`: how many of them are among the first `number`.
+/// With `selected` items spread evenly among `total`, returns how many are among the first
+/// `number`.
 fn selected_before(number: u64, selected: u64, total: u64) -> u64 {
     let wide = u128::from(number) * u128::from(selected) / u128::from(total.max(1));
     u64::try_from(wide).unwrap_or(u64::MAX)
 }
 
-/// When `some` are spread evenly over `all`: which of them is number `number` of all; `None` when it is
-/// none of them.
+/// With `selected` items spread evenly among `total`, returns the rank of item `number` if it is
+/// one of them.
 fn selection_index(number: u64, selected: u64, total: u64) -> Option<u64> {
     let before = selected_before(number, selected, total);
     (selected_before(number + 1, selected, total) > before).then_some(before)

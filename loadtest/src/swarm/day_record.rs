@@ -1,8 +1,5 @@
-//! The nine numbers that operators of CAS compare: as published, as the load saw them, and from the server's
-//! audit record.
-//!
-//! Promises: the numbers of the load come from answers, those of the audit record from the server's own lines;
-//! neither replaces the other. Does not: read lines of an audit record; `castor audit report --json` does.
+//! Compares the nine CAS audit event counts as published, as observed by the load, and as reported
+//! by `castor audit report --json`.
 
 use anyhow::Context;
 use serde::Deserialize;
@@ -15,7 +12,7 @@ use crate::environment::RunEnvironment;
 use crate::run::build::as_f64;
 use crate::run::{LineStyle, Plot, ReportTable, RunKind, RunRecord, TableCell};
 
-/// The counts as the load saw them.
+/// Derives the audit events from the responses that the load observed.
 impl From<EventCounts> for AuditEventCounts {
     fn from(observed: EventCounts) -> Self {
         Self {
@@ -34,7 +31,7 @@ impl From<EventCounts> for AuditEventCounts {
     }
 }
 
-/// The record of a day.
+/// Builds the run record for a day scenario.
 pub fn build(outcome: &SwarmOutcome, day: &DayScenario, environment: RunEnvironment) -> RunRecord {
     let title = format!(
         "{}: a day at time scale {}",
@@ -108,11 +105,11 @@ struct AuditRow {
     total: u64,
 }
 
-/// Compares the numbers in the record of a run with those of an audit report; also returns whether they
-/// are the same.
+/// Compares a run's event counts with an audit report. Returns a table, the report's warnings, and
+/// whether all counts match.
 ///
 /// # Errors
-/// When one of them lacks these numbers.
+/// Fails if either side lacks a count.
 pub fn compare(run: &RunRecord, audit: &str) -> anyhow::Result<(ReportTable, Vec<String>, bool)> {
     let audit: AuditReport = serde_json::from_str(audit)
         .context("this is not what castor audit report --json writes")?;

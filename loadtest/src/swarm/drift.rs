@@ -1,16 +1,13 @@
-//! Checks whether a server slows down or grows: compares its validations and its memory in the
-//! quarters of a run.
+//! Reports whether validation latency or memory use drifts during a run.
 //!
-//! The last quarter is compared with the second, because during the first the population starts and the server's
-//! tables fill. Promises: makes no statement about a run that ended early or had no node to measure, nor about
-//! latencies with too few answers. Does not: judge.
+//! The last quarter is compared with the second, because the first includes the ramp-up. Nothing is
+//! reported for a run that ended early or for values with too few samples.
 
 use super::record::round;
 use super::run::SwarmOutcome;
 use crate::histogram::{LatencyHistogram, min_samples};
 use crate::run::{ReportTable, RunRecord};
 
-/// Parts of a run.
 pub const QUARTERS: usize = 4;
 const MIB: f64 = 1_048_576.0;
 
@@ -19,12 +16,11 @@ const MIB: f64 = 1_048_576.0;
 pub struct QuarterLatencies([LatencyHistogram; QUARTERS]);
 
 impl QuarterLatencies {
-    /// The quarter of a moment, given as a share of the run's time.
+    /// Returns the histogram for a point in time, given as a fraction of the run.
     pub fn histogram_at(&mut self, share: f64) -> Option<&mut LatencyHistogram> {
         self.0.get_mut(quarter_index(share))
     }
 
-    /// Whether the quarter has enough answers for a comparison.
     fn has_enough_samples(&self, quarter: usize) -> bool {
         let latencies = self.0.get(quarter);
         latencies.is_some_and(|latencies| latencies.count() >= min_samples(99.0))
@@ -36,7 +32,7 @@ impl QuarterLatencies {
     }
 }
 
-/// Events after the end count in the last quarter.
+/// Times after the end belong to the last quarter.
 fn quarter_index(share: f64) -> usize {
     (0..QUARTERS - 1)
         .find(|part| share < (part + 1) as f64 / QUARTERS as f64)

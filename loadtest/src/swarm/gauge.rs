@@ -1,9 +1,7 @@
-//! Measures the CPU time and memory of the nodes while they serve.
+//! Samples the CPU time and memory of the nodes.
 //!
-//! Promises: reads /proc for processes on this machine, otherwise the nodes' Prometheus pages; a node without either
-//! is left out. The cost of password hashing is reported for all nodes or not at all. The values of a restarted node
-//! begin at zero. Does not: measure the load generator or a proxy, or what a process used after the last
-//! measurement.
+//! Local processes are read from `/proc`, and others from their Prometheus metrics. A node with
+//! neither is skipped. The load generator and the proxy are not measured.
 
 use super::slices::largest_lag;
 use crate::cluster::NodeInfo;
@@ -18,9 +16,9 @@ const HASHING_METRIC: &str = "castor_authn_hash_cpu_seconds_total ";
 /// The nodes that can be measured.
 pub struct NodeGauges {
     nodes: Vec<GaugeSource>,
-    /// Names and Prometheus pages of the nodes that have one.
+    /// Pairs of node name and metrics URL.
     metrics_urls: Vec<(String, String)>,
-    /// Whether these are the pages of all nodes whose CPU time is known.
+    /// Whether there is a metrics URL for every measured node.
     covers_all_nodes: bool,
     client: HttpClient,
 }
@@ -29,13 +27,12 @@ struct GaugeSource {
     name: String,
     /// The process id; 0 when unknown.
     pid: u32,
-    /// Its Prometheus page, used when there is no such process: on another machine, or after a
-    /// restart.
+    /// The fallback if the process is remote or was restarted.
     metrics_url: String,
 }
 
 impl NodeGauges {
-    /// The given processes and pages; without any, the nodes of the cluster.
+    /// Measures the given processes and metrics URLs, or the cluster's nodes if none are given.
     pub fn new(harness: &Harness, pids: &[u32], urls: &[String]) -> Self {
         let mut nodes = Vec::new();
         for (number, pid) in (1..).zip(pids) {
@@ -120,7 +117,7 @@ impl NodeGauges {
     }
 }
 
-/// Sum over the nodes that could be read both times.
+/// Returns the CPU seconds used by the nodes that have both readings.
 pub fn cpu_between(before: &[Option<ProcessUsage>], after: &[Option<ProcessUsage>]) -> Option<f64> {
     let deltas: Vec<f64> = before
         .iter()
@@ -130,7 +127,7 @@ pub fn cpu_between(before: &[Option<ProcessUsage>], after: &[Option<ProcessUsage
     (!deltas.is_empty()).then(|| deltas.iter().sum())
 }
 
-/// The increase of counters of the same nodes, together.
+/// Sums the increases of per-node counters.
 pub fn total_increase(before: &[f64], after: &[f64]) -> f64 {
     let nodes = before.iter().zip(after);
     nodes

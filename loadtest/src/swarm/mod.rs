@@ -1,14 +1,11 @@
-//! A population of users at a CAS server, to repeat published load tests.
+//! Simulates a population of CAS users, in order to reproduce published load tests.
 //!
-//! The rooms: [`scenario`] (what a population is like), [`population`] (one user, as a state machine),
-//! [`model`] (what comes of it without a server), [`day`] (a day with given counts of events), [`counts`] (what happened, minute by minute);
-//! [`target`] (whom they talk to), [`accounts`] and [`addresses`] (as whom and from where), [`preflight`] (what is
-//! looked at before anybody hatches), [`gauge`]
-//! (what the nodes use), [`slices`] (what is looked at every few seconds); [`run`] (a whole run), [`mod@seen`] (what users saw), [`record`],
-//! [`day_record`], [`curves`] and [`drift`] (what is written about it).
+//! A [`scenario`] is either a [`population`] of users or a [`day`] with fixed event counts. User
+//! behavior depends only on the scenario and the seed, except that a failed request ends a session
+//! early. [`model`] can therefore predict the load without a server.
 //!
-//! Promises: the behaviour of users depends only on scenario and seed; answers decide only whether a life
-//! continues. Does not: look for the highest rate ([`mod@crate::bench`]).
+//! [`run`] executes a scenario against a [`target`] after a [`preflight`] check, and [`record`]
+//! turns the results into a run record. To find the maximum throughput, use [`mod@crate::bench`].
 
 pub mod accounts;
 pub mod addresses;

@@ -1,17 +1,16 @@
-//! Predicts what a population does when every answer is right and arrives at once, without a
-//! server.
+//! Predicts a population's load without a server, assuming that all responses are correct and
+//! immediate.
 //!
-//! Promises: uses the same [`super::population::UserModel`] as a run. It always ends, because the
-//! scenario limits the time. Does not: know how long answers take.
+//! It uses the same [`super::population::UserModel`] as a real run.
 
 use super::counts::{EventCounts, MinuteCounts};
 use super::population::{UserAction, UserModel};
 use super::scenario::Population;
 
-/// Requests of a sign-in: the page and the form.
+/// A login fetches the page and posts the form.
 pub(super) const LOGIN_REQUESTS: u64 = 2;
 
-/// The events of the population in its minutes.
+/// Returns the predicted events for each minute.
 pub fn predict(population: &Population, seed: u64) -> MinuteCounts {
     let end = population.minutes * 60.0;
     let mut minutes = MinuteCounts::default();

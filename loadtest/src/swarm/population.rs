@@ -1,49 +1,47 @@
-//! One user of a population: a state machine that decides the next step and its time.
+//! A state machine that chooses a simulated user's next action and its time.
 //!
-//! Promises: no clock, no network: the behaviour of a user depends on the seed, the number, and the
-//! failures that the caller reports. Times are seconds since the population began. No step waits for an
-//! answer: it is due at its time however long the previous one took, so that slow answers do not reduce
-//! the load, and faster population time does not distort it. Does not: send requests.
+//! It does no I/O and depends only on the seed, the user's index and reported failures. Times are
+//! simulated seconds. They do not depend on response times, so neither a slow server nor compressed
+//! time changes the load.
 
 use super::scenario::Population;
 use crate::rng::SplitMix64;
 
-/// The kinds of steps.
+/// What a user does in one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UserAction {
-    /// A life begins: sign in.
+    /// Start a session.
     Login {
-        /// The account.
+        /// Index of the account.
         account: usize,
-        /// Whether the password is wrong; the life then ends at once.
+        /// If set, the login fails and no session starts.
         wrong_password: bool,
     },
-    /// Ask for a ticket; the application validates it.
+    /// Request a ticket, which the service validates.
     Ticket {
-        /// The application.
+        /// Index of the service.
         service: usize,
     },
-    /// The life ends.
+    /// Stop using the session.
     EndSession {
-        /// Whether the user signs out.
+        /// Whether the user logs out.
         log_out: bool,
     },
 }
 
-/// A step and its time.
+/// An action and its time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct UserStep {
-    /// Seconds since the population began.
+    /// Simulated seconds since the start.
     pub at: f64,
-    /// The step.
     pub action: UserAction,
 }
 
-/// One user in all lives.
+/// The behavior of one user across successive sessions.
 #[derive(Debug, Clone)]
 pub struct UserModel {
     rng: SplitMix64,
-    /// Number of the class, the same in all lives.
+    /// Index of the user's class, which never changes.
     class: usize,
     state: UserState,
     /// Time of the last step.
@@ -65,7 +63,7 @@ enum UserState {
 impl UserModel {
     /// User number `index` of the population with this seed.
     pub fn new(population: &Population, seed: u64, index: u32) -> Self {
-        // Users with neighbouring numbers must not have similar random numbers.
+        // Reseed so that adjacent indices get unrelated sequences.
         let mut rng = SplitMix64::new(SplitMix64::new(seed).next_u64() ^ u64::from(index));
         let mut rng = SplitMix64::new(rng.next_u64());
         Self {
@@ -113,8 +111,8 @@ impl UserModel {
         step
     }
 
-    /// The last step failed unexpectedly: the life ends there, and the next one begins after a pause,
-    /// so that a server that answers nothing does not get endless requests.
+    /// Abandons the session after a failure. The next login follows a pause, so that a failing
+    /// server is not flooded.
     pub fn abort_session(&mut self, population: &Population) {
         self.state = UserState::LoggedOut {
             at: self.now + self.think_time(population),

@@ -1,11 +1,9 @@
-//! Checks before a run whether the server has everything that the scenario needs.
+//! Checks that the server supports a scenario before the run starts.
 //!
-//! Why: otherwise a missing part would show in the middle of a run, as wrong answers of a correct server. Promises:
-//! checks the login form, also for each application; that an invented ticket is refused; that each account can sign in
-//! and out, up to [`MAX_CHECKED_ACCOUNTS`]; and, where the scenario needs it, that passwords can be checked and that an
-//! application refuses. Each kind of failure has its own message with what to do: no answer, a server error, no login
-//! page, throttling, wrong passwords. Returns what was done, because it is in the server's audit record. Does not:
-//! judge; the first missing part ends it.
+//! Otherwise a setup problem would appear mid-run as failures of a correct server. The checks cover
+//! the login forms, a forged ticket and the accounts, plus REST password checks and a denied
+//! service if the scenario uses them. The first problem stops the run, with advice on how to fix
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +19,10 @@ use crate::harness::UnhealthyError;
 use crate::stop::StopSignal;
 use crate::virtual_user::{LoginResponse, LogoutResponse};
 
-/// Accounts that are tried; when there are more, these are spread evenly over them.
+/// With more accounts, an evenly spaced sample is checked.
 pub const MAX_CHECKED_ACCOUNTS: usize = 100;
-/// Sign-ins under way at the same moment.
 const CONCURRENCY: usize = 8;
-/// Accounts that a message lists.
+/// The maximum number of accounts named in one error.
 const MAX_LISTED_ACCOUNTS: usize = 5;
 
 /// The requirements of a scenario.
@@ -33,14 +30,13 @@ const MAX_LISTED_ACCOUNTS: usize = 5;
 pub struct ScenarioRequirements {
     accounts: usize,
     services: usize,
-    /// Passwords are checked by the REST protocol.
+    /// The scenario checks passwords with the REST protocol.
     password_checks: bool,
-    /// An application must refuse everybody.
+    /// The scenario needs a service that denies all users.
     denied_service: bool,
 }
 
 impl ScenarioRequirements {
-    /// The requirements of this scenario.
     pub fn from_scenario(scenario: &SwarmScenario) -> Self {
         let day = match scenario {
             SwarmScenario::Day(day) => Some(&day.events),
@@ -56,10 +52,11 @@ impl ScenarioRequirements {
     }
 }
 
-/// Checks everything; returns what was done.
+/// Runs all checks. Returns the events that they caused, because these appear in the server's audit
+/// log.
 ///
 /// # Errors
-/// [`UnhealthyError`], with the missing part and what to do; or when it was interrupted.
+/// [`UnhealthyError`] if a check fails. Also fails on an interrupt.
 pub async fn check(
     target: &SwarmTarget,
     requirements: ScenarioRequirements,
@@ -117,7 +114,7 @@ async fn check_forged_ticket(target: &SwarmTarget) -> anyhow::Result<()> {
     )))
 }
 
-/// Signs in and out with each account.
+/// Logs in and out with each sampled account.
 async fn check_accounts(target: &SwarmTarget, required: usize) -> anyhow::Result<EventCounts> {
     let accounts = target.accounts.len().min(required.max(1));
     let sample_size = accounts.min(MAX_CHECKED_ACCOUNTS);
@@ -138,7 +135,7 @@ async fn check_accounts(target: &SwarmTarget, required: usize) -> anyhow::Result
         }
     });
     let mut counts = EventCounts::default();
-    // Accounts that cannot sign in, grouped by what to do.
+    // Accounts that cannot log in, grouped by troubleshooting hint.
     let mut failed: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for result in results.await? {
         match result {
@@ -167,7 +164,6 @@ async fn check_accounts(target: &SwarmTarget, required: usize) -> anyhow::Result
     )))
 }
 
-/// The application that refuses everybody must refuse, and no other one.
 async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCounts> {
     let proxy_url = &target.harness.cluster.proxy_url;
     let account = target.accounts.first().context("no account")?;
@@ -213,7 +209,7 @@ async fn check_rest_endpoints(target: &SwarmTarget) -> anyhow::Result<EventCount
             .check_password(base_url, &account.user, &password)
             .await;
         if !matches!(response, LoginResponse::Success) {
-            // An odd answer already says what to do: the protocol is missing.
+            // This message already explains that the REST protocol is missing.
             let message = match response {
                 LoginResponse::Unexpected(message) => message,
                 other => other.message_with_hint(),

@@ -1,7 +1,4 @@
-//! Writes the record of a population's run.
-//!
-//! Promises: contains all measurements even when the run ended early, next to the predictions of
-//! the model. Does not: draw.
+//! Builds the run record of a simulation, with the model's predictions next to the measurements.
 
 use super::context::EarlyStop;
 use super::counts::{EventCounts, MinuteCounts};
@@ -14,7 +11,7 @@ use crate::environment::RunEnvironment;
 use crate::run::build::{as_f64, rate_over};
 use crate::run::{LineStyle, Plot, ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict};
 
-/// The record of one run.
+/// Builds the record, even for a run that ended early.
 pub fn build(outcome: &SwarmOutcome, environment: RunEnvironment) -> RunRecord {
     match &outcome.plan.scenario {
         SwarmScenario::Population(population) => {
@@ -45,7 +42,7 @@ fn build_for_population(
     run
 }
 
-/// The common part of the records of all scenarios.
+/// Adds the results that all scenarios share.
 pub(super) fn add_common_results(run: &mut RunRecord, outcome: &SwarmOutcome) {
     add_verdict(run, &[outcome]);
     let requests = outcome.total_counts().requests;
@@ -74,7 +71,7 @@ pub(super) fn add_common_results(run: &mut RunRecord, outcome: &SwarmOutcome) {
     curves.add_to_record(run);
 }
 
-/// The common part of all records of populations: how the run ended, and the judgement.
+/// Sets the duration, completion status and verdict from one or more outcomes.
 pub fn add_verdict(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
     let mut tally = crate::verify::ResponseTally::default();
     let (mut replayed, mut aborted) = (0, 0);
@@ -200,7 +197,6 @@ pub fn event_rows(observed: &EventCounts, model: &EventCounts) -> [(&'static str
     ]
 }
 
-/// Compares with the figures in the scenario's source.
 fn add_published_comparison(run: &mut RunRecord, outcome: &SwarmOutcome, population: &Population) {
     let Some(expect) = population.expect else {
         return;
@@ -236,7 +232,6 @@ fn add_published_comparison(run: &mut RunRecord, outcome: &SwarmOutcome, populat
     ));
 }
 
-/// The deviation of `measured` in per cent.
 pub fn deviation_percent(measured: f64, published: f64) -> f64 {
     (measured / published - 1.0) * 100.0
 }
@@ -260,7 +255,7 @@ fn add_cpu_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
     add_hashing_usage(run, outcome);
 }
 
-/// CPU time without password hashes: their cost depends on a setting of the server.
+/// Reports password hashing separately, because its cost depends on a server setting.
 fn add_hashing_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
     let (Some(hashing), Some(rest)) = (outcome.hashing_cpu, outcome.cpu_without_hashing()) else {
         run.add_note("the share of password hashing is not known: no page of --metrics has it");
@@ -278,7 +273,7 @@ fn add_hashing_usage(run: &mut RunRecord, outcome: &SwarmOutcome) {
     }
 }
 
-/// The latencies, with a prefix in their names.
+/// Adds the latencies, prefixing their names.
 pub fn add_latencies(run: &mut RunRecord, outcome: &SwarmOutcome, prefix: &str) {
     let observed = &outcome.stats;
     for (name, latencies) in [
@@ -307,7 +302,7 @@ fn add_event_plot(run: &mut RunRecord, outcome: &SwarmOutcome, model: &MinuteCou
     run.plots.push(plot);
 }
 
-/// The record of the model alone, for people who want to know what a population would do.
+/// Builds a record that contains only the model's prediction.
 pub fn build_for_model(
     population: &Population,
     seed: u64,
@@ -351,7 +346,7 @@ pub fn build_for_model(
     run
 }
 
-/// For tables.
+/// Rounds to two decimal places.
 pub fn round(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }

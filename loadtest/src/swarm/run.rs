@@ -1,8 +1,7 @@
-//! Runs a population: starts it, watches it, ends it, and tries the old tickets a last time.
+//! Runs a scenario with one task per user and samples its progress.
 //!
-//! Promises: ends when its minutes are over, when it is interrupted, or when no answer is right any more;
-//! returns its observations in each case. One task for each user, and one that watches. Does not: print or
-//! write.
+//! The run ends when its time is up, on an interrupt, or when all requests keep failing. The
+//! results so far are returned in each case.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,31 +30,27 @@ const FINAL_REPLAY_CONCURRENCY: usize = 8;
 /// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct SwarmPlan {
-    /// Name for people.
+    /// The name shown in reports.
     pub name: String,
-    /// The behaviour of users.
     pub scenario: SwarmScenario,
-    /// Seed of all choices.
     pub seed: u64,
-    /// How many times faster than the clock the population's time runs.
+    /// The speed of simulated time, where 1 is real time.
     pub time_scale: f64,
-    /// Share of used tickets that are tried again.
+    /// The share of used tickets that are replayed.
     pub replay_share: f64,
 }
 
 /// The result of a run.
 pub struct SwarmOutcome {
-    /// The settings.
     pub plan: SwarmPlan,
     /// CPU seconds of all nodes for password hashes, if every node reports them.
     pub hashing_cpu: Option<f64>,
-    /// The requests before the run that checked whether the server has what the scenario needs.
+    /// The events caused by the preflight check.
     pub preflight: EventCounts,
-    /// The observations of the users.
     pub stats: SwarmStats,
-    /// Duration in minutes of the population's time.
+    /// Simulated duration.
     pub minutes: f64,
-    /// Seconds on the clock.
+    /// Real duration.
     pub seconds: f64,
     /// Why it ended early.
     pub early_stop: Option<EarlyStop>,
@@ -63,37 +58,36 @@ pub struct SwarmOutcome {
     pub accounts: usize,
     /// Names of the nodes whose CPU time and memory are known.
     pub nodes: Vec<String>,
-    /// The samples.
     pub samples: Vec<SwarmSample>,
 }
 
-/// One sample.
+/// The state of the run at one point in time.
 #[derive(Debug, Clone)]
 pub struct SwarmSample {
-    /// Seconds on the clock since the beginning.
+    /// Real seconds since the start.
     pub at: f64,
-    /// The events until then.
+    /// Cumulative event counts.
     pub counts: EventCounts,
-    /// What the nodes had used until then.
+    /// The resource usage of each node.
     pub nodes: Vec<Option<ProcessUsage>>,
     /// The values since the last slice, if one ends here.
     pub slice: Option<TimeSlice>,
 }
 
 impl SwarmOutcome {
-    /// All events, including those that came too late.
+    /// Returns all events, including those that completed after the end.
     pub fn total_counts(&self) -> EventCounts {
         let mut total = self.stats.minutes.total();
         total += self.stats.after_end;
         total
     }
 
-    /// Events in each minute of the population.
+    /// Events per simulated minute.
     pub fn events_per_minute(&self) -> f64 {
         rate_over(self.stats.minutes.total().events(), self.minutes)
     }
 
-    /// Net sessions in each minute of the population.
+    /// Logins minus logouts per simulated minute.
     pub fn net_per_minute(&self) -> f64 {
         if self.minutes > 0.0 {
             self.stats.minutes.total().net_sessions() / self.minutes
@@ -114,7 +108,7 @@ impl SwarmOutcome {
         Some((total - hashing).max(0.0))
     }
 
-    /// `used` CPU seconds for each 100 seconds of the population.
+    /// Expresses `cpu_seconds` as a percentage of the simulated time.
     pub fn percent_of_a_core(&self, cpu_seconds: Option<f64>) -> Option<f64> {
         let simulated = self.minutes * 60.0;
         cpu_seconds
@@ -123,10 +117,10 @@ impl SwarmOutcome {
     }
 }
 
-/// Runs `plan` against `target`, which is returned.
+/// Runs `plan` and hands `target` back for reuse.
 ///
 /// # Errors
-/// When the target cannot be used; no user has started then.
+/// Fails before any user starts if the preflight check fails.
 pub async fn run(
     plan: SwarmPlan,
     target: SwarmTarget,
@@ -169,7 +163,7 @@ pub async fn run(
         () = sample_periodically(&context, plan.time_scale, &progress, &mut samples) => {}
         () = stop.wait() => context.stop(EarlyStop::Interrupted),
     }
-    // Users in the middle of a request wait for its answer, as long as a request may take.
+    // Wait for requests in flight, which are bounded by the request timeout.
     while users.join_next().await.is_some() {}
     let simulated = (context.now() / 60.0).min(plan.scenario.minutes());
     let last = take_sample(&context, plan.time_scale, true).await;
@@ -205,7 +199,8 @@ pub async fn run(
     Ok((target, outcome))
 }
 
-/// Takes a sample once a second, or as often as a record has space for; never ends.
+/// Samples once a second, or less often if the record could not hold that many points. Never
+/// returns.
 async fn sample_periodically(
     context: &SwarmContext,
     scale: f64,
@@ -234,7 +229,7 @@ async fn sample_periodically(
     }
 }
 
-/// One sample, with the slice that ends here.
+/// If `slice` is set, also closes the current slice.
 async fn take_sample(context: &SwarmContext, scale: f64, slice: bool) -> SwarmSample {
     let lag = if slice {
         context.target.gauges.lags().await
@@ -250,7 +245,6 @@ async fn take_sample(context: &SwarmContext, scale: f64, slice: bool) -> SwarmSa
     }
 }
 
-/// Tries every old ticket at the nodes once more.
 async fn replay_retained_tickets(context: &Arc<SwarmContext>) {
     let used = context.with_stats(SwarmStats::take_retained);
     let replays = concurrent::try_map(FINAL_REPLAY_CONCURRENCY, used, |used| {
@@ -260,6 +254,6 @@ async fn replay_retained_tickets(context: &Arc<SwarmContext>) {
             Ok(())
         }
     });
-    // The tasks cannot fail; wrong answers are judged.
+    // The tasks cannot fail. Incorrect responses go into the tally.
     let _ = replays.await;
 }

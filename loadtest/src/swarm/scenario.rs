@@ -1,7 +1,6 @@
-//! Reads scenario files in TOML, which describe a population.
+//! Reads and validates scenario files.
 //!
-//! Promises: the values of a scenario are in range, so that a model of it ends; an error names file
-//! and key. Does not: run anything.
+//! The range checks guarantee that the simulation of a scenario terminates.
 
 use std::path::Path;
 
@@ -19,71 +18,67 @@ pub const BUILT_IN: [(&str, &str); 3] = [
         include_str!("../../scenarios/new_school.toml"),
     ),
 ];
-/// Largest scenario file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// A step that is later than this share of the shortest wait reduces the load.
 const MAX_DELAY_SHARE: f64 = 0.1;
-/// Most users at the same time.
+/// The maximum number of concurrent users.
 pub const MAX_USERS: u32 = 20_000;
-/// Longest run, in minutes of the population.
+/// The maximum simulated duration.
 pub const MAX_MINUTES: u32 = 100_000;
 
-/// A scenario.
+/// The behavior to simulate.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SwarmScenario {
-    /// Users who sign in, leave and start again.
+    /// A fixed number of users.
     Population(Population),
     /// A day with given counts of events, along a curve.
     Day(DayScenario),
 }
 
-/// Users who sign in, leave and start again.
+/// Users who repeatedly log in, visit services and leave.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Population {
-    /// Its description, in a sentence.
+    /// A one-sentence description.
     pub about: String,
-    /// Users at the same time.
+    /// Concurrent users.
     pub users: u32,
-    /// Users who begin in each second.
+    /// Users started per second during the ramp-up.
     pub hatch_rate: f64,
-    /// Its duration.
+    /// Simulated duration.
     pub minutes: f64,
     /// Number of accounts that are used.
     pub accounts: u16,
-    /// Number of applications that are used.
+    /// Number of services that are used.
     pub services: u16,
     /// Shortest and longest time from one ticket to the next, in seconds.
     pub wait: [f64; 2],
-    /// Deviation of lives from their mean, as a share; uniform.
+    /// Session lengths vary uniformly by this share of their mean.
     pub life_spread: f64,
-    /// Share of users who sign out at the end.
+    /// Share of sessions that end with a logout.
     pub log_out: f64,
-    /// Share of sign-ins with a wrong password.
+    /// Share of logins with a wrong password.
     pub wrong_password: f64,
-    /// The classes of lives.
     #[serde(rename = "class")]
     pub classes: Vec<UserClass>,
-    /// The results in the scenario's source.
     #[serde(default)]
     pub expect: Option<PublishedRates>,
 }
 
-/// One class of lives.
+/// A group of users with the same mean session length.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserClass {
-    /// Name for people.
     pub name: String,
     /// Share of the users, in proportion to the other classes.
     pub share: f64,
-    /// Mean life in seconds.
+    /// The mean session length.
     #[serde(rename = "life")]
     pub session_secs: f64,
 }
 
-/// The results in the source of a scenario.
+/// The rates reported by the publication that a scenario reproduces.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PublishedRates {
@@ -94,10 +89,10 @@ pub struct PublishedRates {
 }
 
 impl SwarmScenario {
-    /// The built-in scenario of this name, or else the file.
+    /// Loads the built-in scenario or the file called `name`.
     ///
     /// # Errors
-    /// When there is neither, or a value is out of range.
+    /// Fails if neither exists or a value is out of range.
     pub fn load(name: &str) -> anyhow::Result<Self> {
         if let Some((_, text)) = BUILT_IN.iter().find(|(built_in, _)| *built_in == name) {
             return Self::parse(text).with_context(|| format!("scenario {name}"));
@@ -108,10 +103,10 @@ impl SwarmScenario {
         Self::parse(&text).with_context(|| format!("scenario {name}"))
     }
 
-    /// The population that this scenario is.
+    /// Unwraps a population scenario.
     ///
     /// # Errors
-    /// When it is a day.
+    /// Fails for a day scenario.
     pub fn into_population(self) -> anyhow::Result<Population> {
         match self {
             Self::Population(population) => Ok(population),
@@ -119,7 +114,7 @@ impl SwarmScenario {
         }
     }
 
-    /// Its duration, in minutes of its own time.
+    /// Returns the simulated duration.
     pub fn minutes(&self) -> f64 {
         match self {
             Self::Population(population) => population.minutes,
@@ -135,7 +130,7 @@ impl SwarmScenario {
         }
     }
 
-    /// Applications that are visited.
+    /// Returns the number of services that are visited.
     pub fn services(&self) -> u16 {
         match self {
             Self::Population(population) => population.services,
@@ -151,10 +146,10 @@ impl SwarmScenario {
         }
     }
 
-    /// Reads the text of a scenario.
+    /// Parses and validates a scenario.
     ///
     /// # Errors
-    /// The mistake in it.
+    /// Names the invalid key.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let scenario: Self = toml::from_str(text)?;
         match &scenario {
@@ -166,10 +161,10 @@ impl SwarmScenario {
 }
 
 impl Population {
-    /// Whether every value is in range.
+    /// Checks that all values are in range.
     ///
     /// # Errors
-    /// The first mistake.
+    /// Names the first invalid key.
     pub fn validate(&self) -> anyhow::Result<()> {
         if !(1..=MAX_USERS).contains(&self.users) {
             bail!("users must be 1 to {MAX_USERS}");
@@ -184,7 +179,7 @@ impl Population {
         check_range("wait", max, min, 86_400.0)?;
         check_range("life_spread", self.life_spread, 0.0, 0.95)?;
         check_range("log_out", self.log_out, 0.0, 1.0)?;
-        // A user who fails starts again at once: with 1, no user would ever get further.
+        // A failed login is retried immediately, so a share of 1 would never advance the time.
         check_range("wrong_password", self.wrong_password, 0.0, 0.9)?;
         if self.classes.is_empty() || self.classes.len() > 100 {
             bail!("there must be 1 to 100 classes");
@@ -216,7 +211,7 @@ pub(super) fn check_range(key: &str, value: f64, min: f64, max: f64) -> anyhow::
     bail!("{key} is {value}; it must be {min} to {max}")
 }
 
-/// Reads a text file of at most `bytes`.
+/// Reads a text file, failing if it exceeds `max_bytes`.
 pub(crate) fn read_limited(file: &Path, max_bytes: u64) -> anyhow::Result<String> {
     use std::io::Read as _;
     let mut text = String::new();

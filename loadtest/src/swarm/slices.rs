@@ -1,23 +1,19 @@
-//! Values for every few seconds of a run: latencies, and the lag of the nodes.
-//!
-//! Promises: a slice has only values since the previous one; nodes that do not report their lag are left
-//! out. Does not: judge.
+//! Summarizes latency and replication lag over slices of a few seconds.
 
 use crate::histogram::LatencyHistogram;
 use crate::metrics;
 
-/// Longest slice in seconds, and the number of slices in a short run.
 const MAX_SLICE_SECS: f64 = 5.0;
 const TARGET_SLICE_COUNT: f64 = 100.0;
 /// Age of the oldest change that a peer has not acknowledged, as Castor reports it.
 const LAG_METRIC: &str = "castor_replication_lag_seconds{";
 
-/// The percentiles in a slice; 100 is the slowest answer.
+/// Percentile 100 is the maximum.
 pub const PERCENTILES: [f64; 3] = [50.0, 99.0, 100.0];
-/// The values at [`PERCENTILES`] in milliseconds; not a number when a slice has too few answers.
+/// The values of [`PERCENTILES`] in milliseconds. NaN if there are too few samples.
 pub type SlicePercentiles = [f64; 3];
 
-/// One slice.
+/// The measurements of one interval.
 #[derive(Debug, Clone, Default)]
 pub struct TimeSlice {
     /// Requests for a ticket; `None` when there was none.
@@ -55,7 +51,7 @@ fn take_percentiles(latencies: &mut LatencyHistogram) -> Option<SlicePercentiles
     has_samples.then_some(values)
 }
 
-/// The length of a slice in seconds, for a run of `real` seconds.
+/// Returns the length of a slice in seconds.
 pub fn length(run_secs: f64) -> f64 {
     (run_secs / TARGET_SLICE_COUNT).clamp(1.0, MAX_SLICE_SECS)
 }

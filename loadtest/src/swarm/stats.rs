@@ -1,8 +1,4 @@
-//! The observations of a population: judged answers, counts, latencies, and old tickets to try
-//! again.
-//!
-//! Promises: limited memory: only the last tickets are known ([`crate::issued`]), and at most [`MAX_RETAINED_TICKETS`]
-//! tickets wait to be tried again. Does not: send anything.
+//! The statistics of a simulation, and the used tickets that await a replay.
 
 use std::collections::VecDeque;
 
@@ -13,53 +9,46 @@ use crate::histogram::LatencyHistogram;
 use crate::issued::RecentTickets;
 use crate::verify::ResponseTally;
 
-/// Used tickets kept to be tried again.
 pub const MAX_RETAINED_TICKETS: usize = 256;
 
-/// The observations.
+/// Everything that the simulated users observed.
 #[derive(Default)]
 pub struct SwarmStats {
-    /// Judged answers.
     pub tally: ResponseTally,
     /// Events until the end, by the minute in which they happened.
     pub minutes: MinuteCounts,
     /// Operations that were due before the end and completed after it: a server that is too slow does
     /// not keep the rate.
     pub after_end: EventCounts,
-    /// Sign-ins: the page and the form together.
+    /// Login latency, including the request for the form.
     pub login: LatencyHistogram,
-    /// Requests for a ticket.
     pub ticket: LatencyHistogram,
-    /// Validations.
     pub validate: LatencyHistogram,
-    /// Latencies of tickets and validations since the last sample.
     pub current_slice: SliceLatencies,
     /// The validations in each quarter of the run.
     pub quarters: QuarterLatencies,
-    /// Sign-outs.
     pub logout: LatencyHistogram,
     /// How late steps began, which is the fault of the load generator and not of the server.
     pub start_delay: LatencyHistogram,
-    /// Used tickets that were tried again.
+    /// Number of replayed tickets.
     pub replayed: u64,
-    /// Lives that ended early.
+    /// Sessions that ended early because a request failed.
     pub aborted_sessions: u64,
     /// Issued tickets, to notice one that is issued twice.
     pub issued: RecentTickets,
     retained: VecDeque<UsedTicket>,
 }
 
-/// A used ticket.
+/// A ticket that has been validated.
 #[derive(Clone)]
 pub struct UsedTicket {
-    /// The ticket.
     pub ticket: String,
-    /// Number of its application.
+    /// Index of its service.
     pub service: usize,
 }
 
 impl SwarmStats {
-    /// Counts an event at second `at` of a population that ends at `end`.
+    /// Records events at simulated second `at` of a run that ends at `end`.
     pub fn record_events(&mut self, at: f64, end: f64, counts: EventCounts) {
         if at < end {
             self.minutes.record(at, counts);
@@ -68,7 +57,7 @@ impl SwarmStats {
         }
     }
 
-    /// Keeps a used ticket; returns the oldest one when there are enough.
+    /// Keeps a used ticket. If the queue is full, returns the oldest one.
     pub fn retain_ticket(&mut self, ticket: UsedTicket) -> Option<UsedTicket> {
         self.retained.push_back(ticket);
         if self.retained.len() > MAX_RETAINED_TICKETS {
@@ -78,7 +67,6 @@ impl SwarmStats {
         }
     }
 
-    /// The tickets that are still kept.
     pub fn take_retained(&mut self) -> Vec<UsedTicket> {
         self.retained.drain(..).collect()
     }

@@ -1,9 +1,8 @@
-//! The steps of users at a server, one function each: sends a request, waits for the answer, judges
-//! it, counts it.
+//! The requests of simulated users. Each function sends one kind, verifies the response and updates
+//! the statistics.
 //!
-//! Promises: every answer is judged. Latencies count from the moment a step was due, so that a delay caused
-//! by the previous answer is not hidden; a validation is due when its ticket is there, and counts from then.
-//! Does not: decide about the steps.
+//! Latency is measured from the scheduled time, so it includes delays caused by earlier responses.
+//! A validation is measured from the arrival of its ticket.
 
 use std::collections::BTreeMap;
 
@@ -17,18 +16,18 @@ use crate::clock;
 use crate::verify::{self, FailureKind};
 use crate::virtual_user::VirtualUser;
 
-/// One life: a browser with its cookies.
+/// A logged-in browser.
 pub(super) struct UserSession {
     browser: VirtualUser,
     account: usize,
-    /// The attributes released to each application; they must not change within a session.
+    /// The attributes released to each service. They must not change within a session.
     released: BTreeMap<usize, Attributes>,
 }
 
-/// Whether the session is gone.
+/// The server no longer recognizes the session.
 pub(super) struct SessionLost;
 
-/// A new life, if the sign-in was acknowledged.
+/// Returns the session if the login succeeded.
 pub(super) async fn login(
     context: &SwarmContext,
     index: u32,
@@ -65,8 +64,8 @@ pub(super) async fn login(
     })
 }
 
-/// Requests a ticket and has it validated, unless it is to stay unused; returns the ticket if it was used
-/// correctly.
+/// Requests a ticket and validates it unless `leave_unused` is set. Returns the ticket if the
+/// validation was correct.
 pub(super) async fn visit(
     context: &SwarmContext,
     session: &mut UserSession,
@@ -123,7 +122,7 @@ async fn request_ticket(
     }
 }
 
-/// Requests a ticket for an application that this person may not use: it must be refused.
+/// Requests a ticket for a service that must deny access.
 pub(super) async fn request_denied_ticket(
     context: &SwarmContext,
     session: &mut UserSession,
@@ -156,7 +155,7 @@ pub(super) async fn request_denied_ticket(
     });
 }
 
-/// The application validates a ticket; returns whether user and attributes are right.
+/// Returns whether the user and attributes were correct.
 async fn validate(
     context: &SwarmContext,
     session: &mut UserSession,
@@ -184,7 +183,6 @@ async fn validate(
     })
 }
 
-/// Whether the ticket was validated for the right user with the right attributes.
 fn verify_validation(
     context: &SwarmContext,
     session: &mut UserSession,
@@ -227,7 +225,7 @@ fn verify_validation(
     }
 }
 
-/// Tries a used ticket once more, at the next node.
+/// Replays a used ticket at the next node.
 pub(super) async fn replay(context: &SwarmContext, used: &UsedTicket) {
     let (Some(client), Some(base_url)) =
         (context.services.get(used.service), context.next_node_url())
@@ -244,7 +242,6 @@ pub(super) async fn replay(context: &SwarmContext, used: &UsedTicket) {
     });
 }
 
-/// Signs out.
 pub(super) async fn logout(context: &SwarmContext, session: &UserSession, at: f64) {
     let due = context.begin_step(at);
     let response = session
@@ -260,7 +257,7 @@ pub(super) async fn logout(context: &SwarmContext, session: &UserSession, at: f6
     });
 }
 
-/// A program checks a password by `POST /v1/users`, where no session begins.
+/// Checks a password with `POST /v1/users`, which creates no session.
 pub(super) async fn check_password(context: &SwarmContext, at: f64, account: usize) {
     let due = context.begin_step(at);
     let account_index = account % context.target.accounts.len().max(1);

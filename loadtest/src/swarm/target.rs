@@ -1,7 +1,7 @@
-//! The server that a population uses, and the source addresses of its connections.
+//! The server under a simulated load, and the clients that connect to it.
 //!
-//! Promises: people and applications have different connections, and different addresses unless the
-//! system chooses them. Does not: start a server or send requests to it.
+//! Browsers and services use separate connections, and separate source addresses unless the system
+//! chooses them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -73,31 +73,27 @@ pub struct SwarmTargetArgs {
     pub i_own_this_target: bool,
 }
 
-/// A checked target.
+/// The server and accounts of a simulation.
 pub struct SwarmTarget {
-    /// The server, a client for people, and the history.
     pub harness: Harness,
-    /// The accounts that sign in.
     pub accounts: Vec<TestAccount>,
-    /// Source addresses of the browsers.
     pub browser_addresses: SourceAddresses,
-    /// Nodes at which old tickets are tried again.
+    /// The nodes at which used tickets are replayed.
     pub replay_urls: Vec<String>,
-    /// An application that refuses everybody.
+    /// The URL of a service that denies all users.
     pub denied_service: String,
     /// Measures the nodes and their lag.
     pub gauges: NodeGauges,
     service_addresses: SourceAddresses,
-    /// Version of the protocol that applications use for validations.
+    /// The CAS protocol version for validations.
     pub protocol: u8,
 }
 
 impl SwarmTarget {
-    /// Reads the files and checks the target without sending a request.
+    /// Reads the files and validates the arguments without sending a request.
     ///
     /// # Errors
-    /// When a file cannot be used, or the target is on another machine and the owner has not
-    /// confirmed it.
+    /// Fails if a file is invalid, or the target is remote and ownership was not confirmed.
     pub fn open(options: &SwarmTargetArgs, services: usize) -> anyhow::Result<Self> {
         let ownership_confirmed = options.i_own_this_target;
         let selection = ServerSelection {
@@ -140,7 +136,7 @@ impl SwarmTarget {
         })
     }
 
-    /// The browser of a new person: no cookies, no connections.
+    /// Creates a browser without cookies or open connections.
     pub fn new_browser(&self, index: u32) -> virtual_user::VirtualUser {
         let mut harness = self.harness.clone();
         harness.client = harness
@@ -149,7 +145,7 @@ impl SwarmTarget {
         virtual_user::VirtualUser::new(&harness)
     }
 
-    /// The applications, each with its own connections.
+    /// Creates a client with its own connection pool for each service.
     pub fn service_clients(&self, count: u16) -> Vec<ServiceClient> {
         let client = |index: u16| {
             let mut harness = self.harness.clone();
@@ -166,16 +162,16 @@ impl SwarmTarget {
     }
 }
 
-/// An application, which validates tickets for its URL.
+/// The CAS client of one service.
 pub struct ServiceClient {
     harness: Harness,
     protocol: u8,
-    /// Its URL.
+    /// The service URL.
     pub service: String,
 }
 
 impl ServiceClient {
-    /// Checks a password at the door `base` by the REST protocol, where no session begins.
+    /// Checks a password with the REST protocol, without creating a session.
     pub async fn check_password(&self, base: &str, user: &str, password: &str) -> LoginResponse {
         let fields = [("username", user), ("password", password)];
         let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -194,7 +190,7 @@ impl ServiceClient {
         }
     }
 
-    /// Validates `ticket` at the door `base`.
+    /// Validates `ticket` at the server `base`.
     pub async fn validate(&self, base: &str, ticket: &str) -> ValidationResponse {
         // From version 3 on, every server releases attributes.
         let endpoint = match self.protocol {

@@ -1,7 +1,7 @@
-//! Runs one user of a population against a server: does each step of the state machine at its time.
+//! Runs one simulated user against a server.
 //!
-//! Promises: a random share of the used tickets is tried again, at once or much later, at the nodes in
-//! turn. Does not: decide about the steps ([`super::population`]) or judge ([`super::steps`]).
+//! [`super::population`] chooses the steps and their times, and [`super::steps`] sends and verifies
+//! the requests.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use super::stats::UsedTicket;
 use super::steps::{self, UserSession};
 use crate::rng::SplitMix64;
 
-/// User number `index` until the end.
+/// Runs user `index` until the simulation ends.
 pub(super) async fn run_user(context: Arc<SwarmContext>, population: Arc<Population>, index: u32) {
     let mut user = UserModel::new(&population, context.seed, index);
-    // Separate random numbers, so that repeated tickets do not change what users do.
+    // A separate generator keeps replays from changing the user's behavior.
     let mut rng = SplitMix64::new(context.seed.rotate_left(32) ^ u64::from(index));
     let mut session: Option<UserSession> = None;
     loop {
@@ -31,7 +31,7 @@ pub(super) async fn run_user(context: Arc<SwarmContext>, population: Arc<Populat
     }
 }
 
-/// One step; returns false when the life cannot continue.
+/// Returns false if the session cannot continue.
 async fn run_step(
     context: &SwarmContext,
     index: u32,
@@ -61,7 +61,7 @@ async fn run_step(
     }
 }
 
-/// Requests a ticket, which the application validates; returns false when the session is gone.
+/// Requests and validates a ticket. Returns false if the session is gone.
 async fn visit(
     context: &SwarmContext,
     session: &mut UserSession,
@@ -78,8 +78,7 @@ async fn visit(
     true
 }
 
-/// Tries a random share of used tickets again: half of them at once, the others after many more have
-/// been used.
+/// Replays a random share of used tickets, half immediately and half much later.
 async fn maybe_replay(context: &SwarmContext, ticket: UsedTicket, rng: &mut SplitMix64) {
     if rng.next_f64() >= context.replay_share {
         return;

@@ -1,7 +1,4 @@
-//! Runs a day against a server: every visit begins at its time, however many there are already.
-//!
-//! Promises: at most [`MAX_CONCURRENT_VISITS`] visits at the same time; further ones wait, which shows as delay.
-//! Does not: choose the visits ([`super::day`]).
+//! Runs the visits that [`super::day`] plans, each at its scheduled time.
 
 use std::sync::Arc;
 
@@ -9,10 +6,9 @@ use super::context::SwarmContext;
 use super::day::{DayScenario, PlannedTicket, PlannedVisit, TicketUse, VisitKind};
 use super::steps::{self, UserSession};
 
-/// Most visits at the same time.
+/// Further visits wait, which appears as start delay.
 const MAX_CONCURRENT_VISITS: usize = 20_000;
 
-/// All visits of the day.
 pub(super) async fn run_day(context: Arc<SwarmContext>, day: DayScenario) {
     let mut visits = tokio::task::JoinSet::new();
     for (index, visit) in (0..).zip(day.plan(context.seed)) {
@@ -56,7 +52,7 @@ async fn run_visit(context: Arc<SwarmContext>, visit: PlannedVisit, index: u32) 
     }
 }
 
-/// Requests a ticket and does with it what the plan says; returns false when the session is gone.
+/// Requests a ticket and uses it as planned. Returns false if the session is gone.
 async fn use_ticket(
     context: &SwarmContext,
     session: &mut UserSession,

@@ -1,10 +1,8 @@
-//! Repeats the six load trials that Lafayette College published for CAS 5.1 in 2017.
+//! Reproduces the six load trials that Lafayette College published for CAS 5.1 in 2017.
 //!
-//! The modules: [`published`] (the figures of the publication), [`regression`] (a line through
-//! points), [`tables`] (the two tables of the publication, with the measured values).
-//!
-//! Promises: each trial is the population of `lafayette.toml` with the number of users and the time of the
-//! publication. Does not: judge net sessions, which the publication's own description does not predict.
+//! Each trial runs `lafayette.toml` with the [`published`] number of users and duration. [`tables`]
+//! compares the results. Net sessions are reported but not checked, because the publication's own
+//! description does not predict them.
 
 pub mod published;
 pub mod regression;
@@ -16,18 +14,17 @@ use crate::swarm::scenario::{Population, SwarmScenario};
 use crate::swarm::target::SwarmTarget;
 use published::PublishedTrial;
 
-/// The settings.
+/// The trials to run and their settings.
 #[derive(Debug, Clone)]
 pub struct TrialsPlan {
     /// The trials, in order.
     pub trials: Vec<PublishedTrial>,
-    /// Most minutes of the population in each trial.
+    /// Limits the simulated duration of each trial.
     pub max_minutes: Option<f64>,
-    /// Seed of all choices.
     pub seed: u64,
-    /// How many times faster than the clock.
+    /// The speed of simulated time, where 1 is real time.
     pub time_scale: f64,
-    /// Share of used tickets that are tried again.
+    /// The share of used tickets that are replayed.
     pub replay_share: f64,
 }
 
@@ -39,10 +36,10 @@ pub struct TrialResult {
     pub outcome: SwarmOutcome,
 }
 
-/// The population of a trial.
+/// Builds the population of a trial.
 ///
 /// # Errors
-/// When the built-in scenario cannot be read, which a test excludes.
+/// Fails if the resulting duration is out of range.
 pub fn build_population(
     trial: &PublishedTrial,
     max_minutes: Option<f64>,
@@ -54,10 +51,10 @@ pub fn build_population(
     Ok(population)
 }
 
-/// Runs the trials one after the other; ends after an interrupt or when a trial is given up.
+/// Runs the trials in order, until one is interrupted or aborted.
 ///
 /// # Errors
-/// When the target cannot be used before the first trial.
+/// Fails if the first trial cannot start.
 pub async fn run(
     trials: &TrialsPlan,
     mut target: SwarmTarget,

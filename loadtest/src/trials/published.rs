@@ -1,26 +1,23 @@
-//! The figures of the publication: six trials, two tables.
+//! The results in "CAS 5.1.x Load Tests by Lafayette College" (Carl Waldbieser, 2017).
 //!
-//! Source: "CAS 5.1.x Load Tests by Lafayette College", Carl Waldbieser, 2017.
-//!
-//! Two remarks. The text of trial 02 says events "per second"; the table, and 50 users, show that it is
-//! events per minute. Trial 06 is headed 20 minutes, and lasted from 16:35 to 16:50.
+//! The publication has two inconsistencies. The text of trial 02 gives events per second, but its
+//! table and its 50 users imply events per minute. Trial 06 is labeled 20 minutes, but ran from
+//! 16:35 to 16:50.
 
-/// One trial.
+/// The parameters and results of one trial.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PublishedTrial {
-    /// Its number.
+    /// The trial's number.
     pub name: &'static str,
-    /// Users at the same time.
+    /// Concurrent users.
     pub users: u32,
-    /// Its duration.
     pub minutes: f64,
-    /// Events in each minute.
+    /// Events per minute.
     pub events: f64,
-    /// Net new sessions in each minute.
+    /// Logins minus logouts per minute.
     pub net_sessions: f64,
 }
 
-/// The trials.
 pub const TRIALS: [PublishedTrial; 6] = [
     trial("01", 150, 434.0, 1800.11, 73.5),
     trial("02", 50, 480.0, 600.46, 27.4),

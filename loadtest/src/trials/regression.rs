@@ -1,18 +1,14 @@
-//! A straight line through points, by least squares.
-//!
-//! Promises: returns a line only when the points determine one. Does not: say how well it fits.
+//! Simple linear regression by least squares.
 
 /// `y = intercept + slope * x`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct RegressionLine {
-    /// Value at 0.
     pub intercept: f64,
-    /// Slope.
     pub slope: f64,
 }
 
 impl RegressionLine {
-    /// The line with the least squares; `None` with fewer than two different `x`.
+    /// Returns `None` if there are fewer than two distinct `x` values.
     #[expect(clippy::cast_precision_loss, reason = "a few points")]
     pub fn fit(points: &[(f64, f64)]) -> Option<Self> {
         let count = points.len() as f64;
@@ -24,7 +20,7 @@ impl RegressionLine {
             covariance += (x - mean_x) * (y - mean_y);
             variance += (x - mean_x).powi(2);
         }
-        // Without any points this is NaN, which is not greater than anything.
+        // The variance is zero if there are no points or all have the same `x`.
         (variance > 0.0).then(|| {
             let slope = covariance / variance;
             Self {
@@ -34,7 +30,6 @@ impl RegressionLine {
         })
     }
 
-    /// The value at `x`.
     pub fn predict(&self, x: f64) -> f64 {
         self.intercept + self.slope * x
     }

@@ -1,8 +1,5 @@
-//! The two tables of the publication, with the measured values next to the published ones, and what
-//! the nodes used.
-//!
-//! Promises: the run fails when the events per minute of a trial deviate by more than the limit; net
-//! sessions are shown next to the prediction, and not judged. Does not: hide a trial that ended early.
+//! Reproduces the publication's two tables with the measured values added, and reports the nodes'
+//! resource usage.
 
 use super::published::{PREDICTED, TRIALS};
 use super::regression::RegressionLine;
@@ -14,7 +11,7 @@ use crate::swarm::curves::SeriesBuilder;
 use crate::swarm::record::{add_latencies, add_verdict, deviation_percent, round};
 use crate::swarm::{model, run::SwarmOutcome};
 
-/// The record of the trials; `within` is the limit in per cent.
+/// Builds the run record. `tolerance` is the allowed deviation of the event rate, in percent.
 pub fn build_record(
     results: &[TrialResult],
     tolerance: f64,
@@ -72,7 +69,7 @@ pub fn build_record(
     run
 }
 
-/// Whether events per minute match the published ones; only for complete trials.
+/// Fails the run if a completed trial deviates too far from the published rate.
 fn check_event_rate(run: &mut RunRecord, result: &TrialResult, tolerance: f64) {
     let deviation = deviation_percent(result.outcome.events_per_minute(), result.trial.events);
     let name = format!("trial_{}_events_off", result.trial.name);
@@ -140,7 +137,6 @@ fn net_sessions_table(results: &[TrialResult], seed: u64) -> ReportTable {
     })
 }
 
-/// What the nodes used, and their latencies.
 fn usage_table(results: &[TrialResult]) -> ReportTable {
     ReportTable::from_items("What the nodes used", results, |result| {
         let outcome = &result.outcome;

@@ -1,4 +1,4 @@
-//! Tests that the benches pass a correct server and find each mistake by its own rule.
+//! Tests that the benchmarks pass a correct server and detect each defect.
 
 use castor_loadtest::bench::{pairs, race, resend};
 use castor_loadtest::verify::{FailureKind, ResponseTally};

@@ -1,5 +1,4 @@
-//! Tests that the checker passes a correct server and finds each mistake by its own rule, with real
-//! histories of real calls; and that it says what is wrong with a file that is not a history.
+//! Tests the history checker with recorded, handwritten and malformed histories.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,7 +24,7 @@ fn limits() -> CheckLimits {
     }
 }
 
-/// A server with these mistakes, used by pairs, races and probes, and its history.
+/// The history of pairs, races and probes against a fake server.
 struct RecordedRun {
     /// The folder of the history, deleted with this value.
     _setup: FakeCluster,
@@ -143,7 +142,7 @@ async fn missing_response_is_not_a_violation() {
     );
 }
 
-/// A history written by hand; header, end and line numbers are added.
+/// Writes the lines with numbers, a header and an end marker.
 fn write_history(folder: &Path, lines: &[&str]) -> PathBuf {
     let file = folder.join("by-hand.jsonl");
     let mut text = r#"{"i":1,"history":1,"about":{"doors":["n1","n2"]}}"#.to_owned();
@@ -197,7 +196,7 @@ fn untested_rule_is_not_reported_as_within_bounds() {
             .to_text()
             .contains("nothing was asked that could show it")
     );
-    // A ticket, a sign-out at 2 s, then a refusal, in time, and one more ticket far too late.
+    // A ticket and a logout at 2 s, followed by either a timely refusal or a much later ticket.
     let before = issue_line(2, "n1", second, "ok:t1");
     let logged_out = logout_line(2 * second);
     let refusal = issue_line(2, "n1", 3 * second, "fail:form");
@@ -229,7 +228,7 @@ fn fault_relaxes_only_the_bounded_rules() {
     let second = 1_000_000;
     let begin = r#""nemesis":"cut n2","phase":"begin","t":1500000"#;
     let end = r#""nemesis":"cut n2","phase":"end","t":4000000"#;
-    // Signed out at 2 s; n2, which is cut off, still issues a ticket at 3 s, and at 10 s.
+    // After a logout at 2 s, the partitioned n2 still issues tickets at 3 s and 10 s.
     let logged_out = logout_line(2 * second);
     let cut_off = issue_line(2, "n2", 3 * second, "ok:t1");
     let healed = issue_line(2, "n2", 10 * second, "ok:t2");
@@ -255,8 +254,8 @@ fn fault_relaxes_only_the_bounded_rules() {
         "{}",
         revived.to_text()
     );
-    // When a sign-out got no answer, a refusal during a fault does not show that it was done: the node may have
-    // started alone, without any session. A refusal without a fault does.
+    // A refusal confirms an unacknowledged logout only outside a fault. During one, the node may
+    // have started alone without sessions.
     let unanswered = logged_out.replace(r#""t1":2001000,"out":"ok""#, r#""out":"unknown""#);
     assert_ne!(unanswered, logged_out);
     let lines = [LOGIN, begin, &unanswered, &refusal, &cut_off, end];

@@ -1,4 +1,4 @@
-//! Tests the program itself: exit codes, and what goes to which stream.
+//! Tests the exit codes and output streams of the binary.
 
 use std::path::Path;
 

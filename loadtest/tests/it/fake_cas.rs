@@ -1,8 +1,7 @@
-//! A small CAS server over real sockets that has defects on request.
+//! A small CAS server with configurable defects.
 //!
-//! Promises: without defects it keeps every rule that the judge checks; several servers with one state
-//! folder behave like one cluster, even as separate processes. Does not: replicate; the folder is
-//! its shared memory.
+//! All state is in a directory. Servers that share it behave like one cluster, even as separate
+//! processes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,9 +23,9 @@ pub const LOCKED_USER: &str = "locked";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ServerDefect {
-    /// Checks and consumes a ticket in two steps, without coordination.
+    /// Never consumes a ticket.
     ValidatesTwice,
-    /// Every fifth validation returns another person.
+    /// Every fifth validation returns another user.
     WrongUser,
     /// Every fifth validation of a valid ticket is refused.
     RefusesLiveTickets,
@@ -38,9 +37,9 @@ pub enum ServerDefect {
     SilentFailure,
     /// Success elements without the CAS namespace.
     NoNamespace,
-    /// The front door accepts a request id that the client made up.
+    /// The proxy accepts a request id from the client.
     TrustsClientRequestId,
-    /// Knows nothing from before its own start.
+    /// Loses all sessions from before its start.
     ForgetsOnRestart,
     /// 503 to every fifth validation.
     Unavailable,
@@ -50,15 +49,14 @@ pub enum ServerDefect {
     WrongService,
     /// Every fifth validation returns other attributes.
     WrongAttributes,
-    /// Tickets work for ever.
     TicketsNeverExpire,
     /// Every third session is gone after its first ticket.
     ForgetsSessions,
-    /// A session is known only some time after the sign-in.
+    /// A session becomes visible only some time after the login.
     DelayedSessions,
-    /// A signed-out session is refused once, and then works again.
+    /// A logged-out session is refused once and then works again.
     Resurrects,
-    /// Acknowledges a sign-out without doing it.
+    /// Acknowledges a logout but keeps the session.
     IgnoresLogout,
     /// 500 to everything.
     Broken,
@@ -66,35 +64,33 @@ pub enum ServerDefect {
     BreaksLater,
     /// A login page without a form.
     NoForm,
-    /// Knows only applications whose URL ends with `refused`.
+    /// Only services whose URL ends with `refused` are registered.
     NoServices,
-    /// Refuses nothing.
+    /// Issues tickets for the service that should deny everyone.
     NeverDeniesAccess,
     /// No defect: has no REST protocol.
     NoRest,
-    /// Every password is right.
     AcceptsAnyPassword,
     /// The form is sent to another server.
     PostsElsewhere,
-    /// Validations are never answered.
+    /// Validations never get a response.
     Hangs,
     /// A validation takes at least [`DELAY`].
     SlowValidations,
-    /// No defect: wrong passwords are answered with 200 and the form, as older servers do.
+    /// No defect: a wrong password gets 200 and the form, as on older servers.
     RefusesWithForm,
-    /// No defect: a sign-in is answered with 303 and no page.
+    /// No defect: a login gets a 303.
     RedirectsLogins,
     /// No defect: [`LOCKED_USER`] has used too many wrong passwords.
     Throttles,
-    /// 500 to every sign-in.
+    /// 500 to every login.
     BreaksLogins,
-    /// Sign-ins are never answered.
+    /// Logins never get a response.
     HangsLogins,
-    /// No defect: a password alone is not enough to sign in.
+    /// No defect: asks for a code after the password.
     RequiresMfa,
 }
 
-/// Validity of a ticket here.
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(60);
 /// A short validity, for tests that wait until a ticket has expired.
 pub const SHORT_LIFETIME: Duration = Duration::from_secs(2);
@@ -115,13 +111,13 @@ pub struct FakeCasConfig {
     pub ticket_lifetime: Duration,
 }
 
-/// A field of a form, or of the query of a page.
+/// Form fields or query parameters.
 type Fields = BTreeMap<String, String>;
 
 pub struct FakeCas {
     settings: FakeCasConfig,
     counter: AtomicU64,
-    /// Reads the metrics.
+    /// The number of requests to `/metrics`.
     scrapes: AtomicU64,
     client: HttpClient,
 }

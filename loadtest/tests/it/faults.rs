@@ -22,7 +22,7 @@ use crate::setup::{environment, open_harness, write_cluster};
 
 const CONFIG_ENV: &str = "FAKE_CAS_SETTINGS";
 
-/// Not a test: the code of a node process.
+/// Not a test, but the entry point of a node process.
 #[test]
 #[ignore = "a node of the fault tests, started by them"]
 fn a_node() {
@@ -44,7 +44,7 @@ struct ProcessCluster {
 }
 
 impl ProcessCluster {
-    /// Three processes, and a front door in this process, with one state folder.
+    /// Starts three node processes and an in-process proxy that share one state directory.
     async fn start(defects: &[ServerDefect], ready_needs_peers: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let castor = folder.path().join("castor");
@@ -92,7 +92,7 @@ impl ProcessCluster {
             };
             nodes.push(cluster.spawn_node(&settings));
         }
-        // The front door shares the folder, but does not forget anything when its nodes do.
+        // The proxy shares the state, but does not lose sessions when the nodes do.
         let proxy_defects = [ServerDefect::Unavailable, ServerDefect::NeverValidates];
         let proxy = start(FakeCasConfig {
             tag: "ffff".into(),
@@ -256,7 +256,7 @@ async fn kill_passes_a_cluster_that_keeps_its_sessions() {
 async fn kill_detects_lost_sessions() {
     let cluster = ProcessCluster::start(&[ServerDefect::ForgetsOnRestart], false).await;
     let (report, verdict) = kill_with_history(&cluster).await;
-    // One node knows the session and the other does not, long after the sign-in.
+    // Long after the login, some nodes have the session and others do not.
     assert!(verdict.b1.beyond > 0, "{}", verdict.to_text());
     let safe = verdict.safety.values().all(|count| *count == 0);
     assert!(safe, "{}", verdict.to_text());
@@ -266,7 +266,7 @@ async fn kill_detects_lost_sessions() {
         "{}",
         report.markdown()
     );
-    // The check finds the loss, not the load, whose front door forgets nothing.
+    // Only the session check sees the loss, because the load goes through the proxy.
     assert!(
         report
             .steps

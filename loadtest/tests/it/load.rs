@@ -1,6 +1,4 @@
-//! Tests that the load of `bench saturate` passes a correct server, finds each mistake by its own
-//! rule, and counts its operations; and that `bench ceiling` compares with a server that returns the
-//! same answers.
+//! Tests the load generator behind `bench saturate` and `bench ceiling`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +38,8 @@ async fn start_target(
     (setup, target)
 }
 
-/// Doubles the time of a load until it has a wrong answer or enough operations, so that a slow machine does the same work.
+/// Doubles the duration until there is a failure or enough operations, so that slow machines do the
+/// same work.
 async fn measure(
     defects: &[ServerDefect],
     operation: LoadOperation,
@@ -69,7 +68,7 @@ async fn correct_server_passes_every_operation() {
         ]
     });
     for_each_case(cases, |(operation, route)| async move {
-        // On a very busy machine tickets expire, which is no mistake of the server.
+        // On a very busy machine, tickets could expire through no fault of the server.
         let result = measure(&[ServerDefect::TicketsNeverExpire], operation, route, 1).await;
         assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
         assert!(result.operations > 0, "{operation:?} {route:?}");
@@ -96,7 +95,7 @@ async fn fixed_rate_runs_every_scheduled_operation() {
     plan.duration = Duration::from_secs(2);
     let result = load::run(&target, &plan, &StopSignal::new()).await.unwrap();
     assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
-    // 20 are due within 2 s; on a busy machine many are answered later.
+    // 20 are due within 2 s, but on a busy machine many complete later.
     assert!(
         (1..=20).contains(&result.operations),
         "{}",
@@ -105,7 +104,6 @@ async fn fixed_rate_runs_every_scheduled_operation() {
     assert_eq!(result.total.count(), 20);
 }
 
-/// A load with one connection and its own time-out.
 async fn run_with_timeout(
     defect: ServerDefect,
     plan: LoadPlan,
@@ -159,7 +157,7 @@ async fn unresponsive_server_does_not_block_the_load() {
         .await;
         assert_eq!(result.operations, 0);
         assert!(result.tally.count(FailureKind::NoResponse) > 0, "{rate:?}");
-        // When the run is ended, it does not wait for answers.
+        // A stopped run does not wait for responses.
         let stop = StopSignal::new();
         let timeout = Duration::from_secs(600);
         let load = run_with_timeout(ServerDefect::Hangs, plan, timeout, &stop);
@@ -179,7 +177,7 @@ async fn logout_measurement_excludes_logins() {
     let elapsed = clock::since(started);
     assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
     assert!(result.operations > 0);
-    // Two rounds of sign-ins take a second and a half each.
+    // Two rounds of logins take 1.5 s each.
     assert!(result.seconds + 3.0 <= elapsed.as_secs_f64());
 }
 
@@ -214,7 +212,6 @@ async fn ceiling_compares_with_a_baseline_server() {
     );
 }
 
-/// A server of which only URL and accounts are known.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn saturate_by_url_writes_a_checkable_history() {
     let cases = [

@@ -1,7 +1,6 @@
-//! Tests the judge with a small CAS server: it must find each mistake that the server makes on
-//! purpose, and pass a correct server.
+//! Tests the load tester against a fake CAS server.
 //!
-//! Promises: each mistake is found by the rule meant for it. Does not: test Castor itself.
+//! A correct server must pass, and each planted defect must be detected by the intended check.
 
 #![allow(
     clippy::unwrap_used,

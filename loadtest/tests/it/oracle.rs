@@ -1,10 +1,9 @@
-//! Compares the single-use rule with a general linearizability tester, on every history of a few validations of one
+//! Compares the single-use rule with a general linearizability tester on all small histories of one
 //! ticket.
 //!
-//! The tester searches all orders; the rule takes linear time. Both must agree on every history: a
-//! ticket is a cell that the first validation empties, and a call without an answer may take effect
-//! at any time. The rule looks at four moments, so four calls are enough to show every possible
-//! mistake.
+//! The tester searches all orders, while the rule runs in linear time. In the model, the first
+//! validation consumes the ticket, and a call without a response may take effect at any time. The
+//! rule depends on four timestamps, so four calls suffice to expose any error.
 
 use castor_loadtest::check::single_use::SingleUseTracker;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
@@ -40,13 +39,13 @@ impl SequentialSpec for TicketSpec {
     }
 }
 
-/// One call: its beginning, and its end with the answer if there was one.
+/// A call's start and, if it got a response, its end and success.
 struct TimedCall {
     started: u64,
     ended: Option<(u64, bool)>,
 }
 
-/// All ways to assign these moments to the beginnings and ends of calls.
+/// Returns all assignments of `times` to the starts and ends of calls.
 fn pairings(times: &[u64]) -> Vec<Vec<(u64, u64)>> {
     let Some((first, others)) = times.split_first() else {
         return vec![Vec::new()];
@@ -63,7 +62,7 @@ fn pairings(times: &[u64]) -> Vec<Vec<(u64, u64)>> {
     result
 }
 
-/// The calls with one combination of answers: a base-3 number with one digit for each call.
+/// `outcomes` is a base-3 number with one digit per call.
 fn with_outcomes(pairs: &[(u64, u64)], mut outcomes: u32) -> Vec<TimedCall> {
     let call = |(started, end): &(u64, u64)| {
         let outcome = outcomes % 3;

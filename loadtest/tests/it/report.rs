@@ -1,5 +1,4 @@
-//! Tests records and reports: that a hostile record cannot change a page, and how a run gets to its
-//! files.
+//! Tests report rendering, including hostile records, and the files that a run writes.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,7 +1,6 @@
-//! Combines fake servers to a cluster in one process, and runs the program against it.
+//! Builds an in-process cluster of fake servers and runs the binary against it.
 //!
-//! Promises: free ports, and a folder of its own that is deleted with the test. Does not: start servers
-//! as processes.
+//! Each cluster uses free ports and its own temporary directory.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -28,13 +27,11 @@ impl FakeCluster {
         self.folder.path().join(name).display().to_string()
     }
 
-    /// Three nodes and a front door with one state folder; the front door has the same defects as the
-    /// nodes.
+    /// Starts three nodes and a proxy with shared state and the same defects.
     pub async fn new(defects: &[ServerDefect]) -> Self {
         Self::with_ticket_lifetime(defects, TICKET_LIFETIME).await
     }
 
-    /// The same, with this validity of tickets.
     pub async fn with_ticket_lifetime(defects: &[ServerDefect], ticket_lifetime: Duration) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let settings = |tag: &str, trusts_proxy| FakeCasConfig {
@@ -85,7 +82,7 @@ pub fn write_cluster(file: &Path, proxy: &str, password: &str, nodes: &[serde_js
     std::fs::write(file, cluster.to_string()).unwrap();
 }
 
-/// The mistakes that a server can make with a ticket, and the name under which each is found.
+/// Ticket defects and the failure that each must cause.
 pub const DEFECTS: [(ServerDefect, FailureKind); 9] = [
     (ServerDefect::ValidatesTwice, FailureKind::ValidatedTwice),
     (ServerDefect::WrongUser, FailureKind::WrongUser),
@@ -98,7 +95,6 @@ pub const DEFECTS: [(ServerDefect, FailureKind); 9] = [
     (ServerDefect::Unavailable, FailureKind::Unavailable),
 ];
 
-/// The output of a program, and how it ended.
 #[derive(Debug)]
 pub struct CommandOutput {
     pub code: Option<i32>,
@@ -106,7 +102,7 @@ pub struct CommandOutput {
     pub stderr: String,
 }
 
-/// The program with the words of `line` as arguments, and `more`.
+/// Builds a command from the words of `line`, followed by `extra_args`.
 pub fn loadtest_command(line: &str, extra_args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_castor-loadtest"));
     command.args(line.split(' ')).args(extra_args);
@@ -114,7 +110,7 @@ pub fn loadtest_command(line: &str, extra_args: &[&str]) -> Command {
     command
 }
 
-/// Runs it to its end, which must have this code.
+/// Runs the binary and asserts its exit code.
 pub async fn run(code: i32, line: &str, extra_args: &[&str]) -> CommandOutput {
     let output = wait_for_output(loadtest_command(line, extra_args).spawn().unwrap()).await;
     assert_eq!(output.code, Some(code), "{line} {extra_args:?}: {output:?}");
@@ -138,7 +134,7 @@ pub fn interrupt(child: &Child) {
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
 }
 
-/// Checks some cases at the same time, because a run mostly waits.
+/// Runs several cases concurrently, because each mostly waits.
 pub async fn for_each_case<T, F>(cases: impl IntoIterator<Item = T>, check: impl Fn(T) -> F)
 where
     F: Future<Output = ()> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Tests the comparison of two servers, through the program.
+//! Tests the `side-by-side` command.
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
-//! Tests a population with the fake server: it does what the model predicts, and finds each
-//! mistake.
+//! Tests that a simulation against the fake server matches the model and detects each defect.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use clap::{Args as _, FromArgMatches as _};
 use crate::fake_cas::ServerDefect;
 use crate::setup::{FakeCluster, environment, for_each_case, wait_for_files};
 
-/// The Lafayette population, but small, with short lives and more wrong passwords.
+/// A small Lafayette population with short sessions and more wrong passwords.
 fn population() -> Population {
     let mut population = SwarmScenario::load("lafayette")
         .unwrap()
@@ -79,7 +78,7 @@ async fn restarted_node_is_still_measured() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn correct_server_matches_the_model() {
-    // Differences of other CAS servers are no mistakes.
+    // Legitimate differences between CAS servers must be accepted.
     for quirks in [
         &[][..],
         &[ServerDefect::RefusesWithForm, ServerDefect::RedirectsLogins],
@@ -127,7 +126,7 @@ async fn each_defect_is_detected() {
         let target = target(&setup);
         let stop = StopSignal::new();
         let Ok((_, outcome)) = run(plan(0.3), target, &stop).await else {
-            // When the first answers are wrong already, the run does not begin.
+            // These defects can already fail the preflight check.
             assert!(
                 matches!(
                     defect,
@@ -218,7 +217,8 @@ async fn day_produces_exactly_its_events() {
     assert_eq!(observed.authentication_triggered, 60 + 9);
     observed.authentication_triggered = expected.authentication_triggered;
     assert_eq!(observed, expected);
-    // Before the run: each account once, and once more to be refused; a password check at each of three URLs.
+    // The preflight adds one login per account, one for the denied service, and a password check at
+    // each of three URLs.
     let mut total = outcome.total_counts();
     total += outcome.preflight;
     let total = AuditEventCounts::from(total);

@@ -1,4 +1,4 @@
-//! Tests `swarm` and `trials` as programs: bad input, exit codes, files that cannot be written.
+//! Tests the `swarm` and `trials` commands: invalid input, exit codes and write errors.
 
 use std::path::Path;
 
@@ -66,7 +66,7 @@ async fn drift_is_reported_with_enough_samples() {
     for name in ["drift_of_validate_p50", "drift_of_validate_p99"] {
         assert!(find_figure(&record, name).is_some_and(|drift| drift > 0.0));
     }
-    // The cost of passwords is next to that of everything else, and both together are the total.
+    // Hashing and the remaining CPU time add up to the total.
     for names in [
         "cpu_of_nodes cpu_of_password_hashing cpu_without_hashing",
         "core_share_of_population_time core_share_of_hashing core_share_without_hashing",
@@ -81,7 +81,6 @@ async fn drift_is_reported_with_enough_samples() {
     }
 }
 
-/// Servers that a population, or a bench, cannot use, and the message before any user starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn preflight_names_what_the_server_lacks() {
     let day = "swarm --scenario new_school --time-scale 10000 --cluster";

@@ -1,11 +1,11 @@
-//! `bench growth`: compares what the same load costs clusters of different sizes on one machine.
+//! `bench growth`: measures what the same load costs clusters of different sizes.
 //!
-//! For each size it measures an idle cluster; then tickets and validations at one rate, the same for
-//! all sizes or for each node; then the highest rate; on request also sign-ins and the death of a node. The cost is processor time and bytes between nodes per ticket,
-//! without the use of an idle cluster in the same time, which is shown next to it.
+//! Each size is measured idle, at a fixed rate (in total or per node), and at saturation. Logins
+//! and a node failure are optional. The cost is CPU time and replication bytes per ticket, after
+//! subtracting idle usage.
 //!
-//! Promises: sizes are measured one after the other, in several rounds of all of them, each with a new
-//! cluster; every answer is judged. Does not: predict the effect of more machines; all nodes share this one.
+//! Each round goes through all sizes, with a new cluster for each. All nodes share one machine, so
+//! the results do not predict the effect of adding machines.
 
 mod namespaces;
 mod node_failure;
@@ -98,34 +98,34 @@ impl GrowthOptions {
     }
 }
 
-/// What the nodes and nginx have used so far.
+/// Cumulative CPU time and replication traffic.
 struct ResourceUsage {
     nodes: Duration,
     nginx: Duration,
     bytes: f64,
 }
 
-/// One size in one round.
+/// The measurements for one cluster size in one round.
 struct SizeResult {
     nodes: usize,
     /// Resident MiB of the largest node before any load.
     resident_mib: f64,
-    /// Processors in use, and bytes per second between nodes, without load.
+    /// CPUs in use and replication bytes per second, without load.
     idle: (f64, f64),
-    /// Per ticket at the common rate: microseconds of the nodes and of nginx, and bytes.
+    /// Cost per ticket at the fixed rate: node CPU in µs, nginx CPU in µs, and bytes.
     cost: (f64, f64, f64),
     paced: LoadResult,
     saturated: LoadResult,
-    /// Microseconds of the nodes for a sign-in, and its load.
+    /// Node CPU per login in µs, and the results of the login load.
     login: Option<(f64, LoadResult)>,
     node_failure: Option<NodeFailureCost>,
 }
 
-/// Runs it: with `castor demo`, or on these hosts with files in this folder.
+/// Runs the benchmark on the hosts of `site`, or else with `castor demo`.
 ///
 /// # Errors
-/// When the first cluster does not start or is not healthy; later errors and wrong answers are in the
-/// record.
+/// Fails if the first cluster does not start or is unhealthy. Later errors and incorrect responses
+/// go into the record.
 pub async fn run(
     options: &GrowthOptions,
     stop: &StopSignal,
@@ -219,7 +219,7 @@ async fn measure(
         nginx: nginx.cpu_time(),
         bytes: fetch_bytes_sent(harness).await,
     };
-    // Links are still being made, and gossip still has news.
+    // Wait for peer connections and gossip to settle.
     clock::sleep(2 * WARMUP).await;
     let (before, start) = (usage().await, clock::monotonic());
     tokio::select! {
@@ -235,7 +235,7 @@ async fn measure(
     let target = LoadTarget::for_cluster(harness, RequestRoute::Proxy, options.connections).await?;
     let count = harness.cluster.nodes.len();
     let mut plan = options.plan(LoadOperation::Pair, options.rate_for(count));
-    // Warms up connections, code and tables, so that the measurement begins with the load.
+    // Warm up in a separate load, so that usage is sampled over the measured load only.
     load::run(
         &target,
         &LoadPlan {

@@ -1,6 +1,7 @@
-//! One size of `bench growth --namespaces`: a site on which each node has a host of its own.
+//! Measures one cluster size for `bench growth --namespaces`, with each node in its own network
+//! namespace.
 //!
-//! Promises: all processes have ended when it returns. Does not: create the hosts.
+//! The caller creates the hosts. All processes are stopped before the measurement returns.
 
 use std::path::Path;
 
@@ -71,7 +72,7 @@ async fn start_cluster(site: &mut TestSite<'_>, nodes: usize) -> anyhow::Result<
     let members: Vec<usize> = (0..nodes).collect();
     site.allow_synthetic_sessions()?;
     for index in &members {
-        // The small disk of a site's node would be full within seconds.
+        // The audit log would fill the node's small disk within seconds.
         let folder = site.path(&format!("{}/logs", node_name(*index)));
         std::fs::create_dir_all(&folder)?;
         let setting = format!("audit.file={folder}/audit.log");

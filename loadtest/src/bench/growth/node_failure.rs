@@ -1,8 +1,9 @@
-//! What the death of one node costs the others, while they hold many sessions that have just begun. That is the worst case for
-//! a comparison, because all are in one bucket.
+//! Measures the CPU time that a node failure costs the surviving nodes.
 //!
-//! Promises: the same load runs for the same time before and after `kill -9`; the cost is the difference. Does not: judge the
-//! answers after the death (`faults kill-one` does).
+//! The nodes hold many new sessions. This is the worst case for anti-entropy, because all of them
+//! fall into one bucket. The same load runs before and after `kill -9`, and the cost is the
+//! difference. Incorrect responses after the kill do not fail the run; `faults kill-one` covers
+//! those.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +18,15 @@ use crate::run::{ReportTable, TableCell};
 use crate::site::TestSite;
 use crate::stop::StopSignal;
 
-/// How long the nodes are watched. Gossip and the links notice a death within it.
+/// Long enough for gossip and the peer connections to detect a failure.
 const OBSERVATION_TIME: Duration = Duration::from_secs(6);
 
-/// One death.
 pub(super) struct NodeFailureCost {
-    /// Bytes per second between all nodes before it.
+    /// Replication traffic of all nodes before the failure.
     pub(super) bytes_per_second: f64,
-    /// Most processor seconds that any other node has used more than before.
+    /// The largest increase in CPU seconds on a surviving node.
     pub(super) max_extra_cpu: f64,
-    /// The same as the mean of the other nodes.
+    /// The mean increase in CPU seconds on the surviving nodes.
     mean_extra_cpu: f64,
     pub(super) before: LoadResult,
     after: LoadResult,
@@ -56,7 +56,7 @@ pub(super) async fn measure(
         let cpu = cpu_times().zip(initial).map(|(now, initial)| now - initial);
         Ok((measured, cpu.collect()))
     };
-    // The nodes finish what the new sessions have caused.
+    // Let the nodes finish processing the new sessions.
     observe().await?;
     let (initial, start) = (fetch_bytes_sent(harness).await, clock::monotonic());
     let (before, baseline) = observe().await?;
@@ -77,7 +77,7 @@ pub(super) async fn measure(
     })
 }
 
-/// A row for each death, after its number of nodes.
+/// Builds one row for each pair of cluster size and failure cost.
 pub(super) fn build_table(failures: &[(usize, &NodeFailureCost)]) -> ReportTable {
     ReportTable::from_items("Failure of a node", failures, |(nodes, failure)| {
         [

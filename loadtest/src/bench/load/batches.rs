@@ -1,8 +1,8 @@
-//! Measures validations alone, or logouts alone: prepares tickets or sessions for a while without
-//! measuring, then uses all of them up while measuring, again and again.
+//! Measures validations or logouts in isolation.
 //!
-//! Promises: nothing else is requested during the measurement, and only that time counts. Does not:
-//! keep a rate, because tickets would expire, and each session costs a password check.
+//! Each round creates a batch of tickets or sessions and then consumes it. Only the second phase is
+//! timed. There is no fixed rate, because tickets would expire and each session costs a password
+//! check.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -13,21 +13,18 @@ use crate::stop::StopSignal;
 use crate::virtual_user::VirtualUser;
 use crate::{clock, concurrent};
 
-/// Well below the ten seconds that a ticket is valid.
+/// Well below the ticket lifetime of ten seconds.
 const PREPARE_TIME: Duration = Duration::from_millis(1500);
-/// A server that validates much more slowly than it issues must not be asked about expired tickets.
+/// Avoids sending expired tickets to a server that validates much more slowly than it issues.
 const MAX_TICKET_AGE: Duration = Duration::from_secs(7);
-/// Rounds that warm everything up.
 const WARMUP_ROUNDS: u32 = 1;
-/// How many times longer than the measurement the whole run may take: sessions are created slowly and
-/// ended fast.
+/// Limits the whole run to a multiple of the measured time, because logins are much slower than
+/// logouts.
 const MAX_DURATION_FACTOR: u32 = 4;
 
-/// What is prepared and used up.
 enum PreparedItem {
-    /// A ticket, and the number it was issued under.
+    /// An operation index and its ticket.
     Ticket(u64, String),
-    /// A session.
     Session(VirtualUser),
 }
 
@@ -104,7 +101,7 @@ impl LoadWorker {
         Some(PreparedItem::Ticket(index, ticket))
     }
 
-    /// Measured only when there is a plan.
+    /// `plan` is `None` during the warmup, which is not measured.
     async fn consume_batch(
         mut self,
         items: Vec<PreparedItem>,

@@ -1,12 +1,9 @@
-//! One kind of load on one thread: as fast as its connections allow, or at a rate.
+//! Generates load of one kind on a dedicated thread, at a fixed rate or as fast as possible.
 //!
-//! The modules: [`pacer`] (when each operation is due), [`batches`] (validations and logouts alone), [`worker`] (one connection to each
-//! server, and its requests), [`target`] (the measured servers).
-//!
-//! Promises: at a rate, latencies count from the moment an operation was due, whether or not a
-//! connection was free (no coordinated omission). A validation counts as late as its pair started
-//! late, and operations that could not be sent, or got no answer, count as waiting until the end.
-//! Every answer is judged. Does not: share its thread with anything else.
+//! At a fixed rate, latency is measured from the scheduled start, even if no connection was free.
+//! This avoids coordinated omission. A validation inherits the start delay of its pair. Operations
+//! that were never sent or got no response are recorded as waiting until the end. Every response is
+//! verified.
 
 mod batches;
 pub mod pacer;
@@ -51,7 +48,7 @@ pub enum LoadOperation {
 }
 
 impl LoadOperation {
-    /// Its name in figures and plots.
+    /// Returns the name used in figures and plots.
     pub fn name(self) -> &'static str {
         match self {
             Self::Issue => "issue",
@@ -62,7 +59,7 @@ impl LoadOperation {
         }
     }
 
-    /// Whether something is prepared that is not part of the measurement.
+    /// Whether the operation consumes a ticket or session that is created outside the measurement.
     pub fn needs_setup(self) -> bool {
         matches!(self, Self::Validate | Self::Logout)
     }
@@ -91,7 +88,7 @@ pub struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// As fast as the workers can, after `warm`.
+    /// Returns a plan without a rate limit.
     pub(super) fn plan(
         self,
         operation: LoadOperation,
@@ -113,24 +110,22 @@ impl LoadOptions {
 /// The settings of one load.
 #[derive(Clone)]
 pub struct LoadPlan {
-    /// The operation.
     pub operation: LoadOperation,
-    /// Workers; each has one request under way at a time.
+    /// Number of workers. Each has one request in flight.
     pub connections: usize,
-    /// Operations per second; as fast as the workers can when absent.
+    /// Operations per second, or `None` for as fast as possible.
     pub rate: Option<f64>,
-    /// Time before the measurement.
     pub warmup: Duration,
-    /// Time of the measurement.
+    /// Duration of the measurement, without the warmup.
     pub duration: Duration,
-    /// After this many tickets, a used one is tried again and must be refused; 0 for never.
+    /// Replays every Nth ticket, which must be rejected. 0 disables replays.
     pub replay_every: u64,
-    /// Gets a message for every operation.
+    /// Advanced after each operation.
     pub progress: Option<Arc<ProgressReporter>>,
 }
 
 impl LoadPlan {
-    /// One more operation, with this many wrong answers.
+    /// Reports one completed operation with `wrong` incorrect responses.
     fn report_progress(&self, wrong: u64) {
         if let Some(progress) = &self.progress {
             progress.advance(1);
@@ -152,12 +147,11 @@ pub struct LoadResult {
     pub total: LatencyHistogram,
     /// Latency of ticket requests.
     pub issue: LatencyHistogram,
-    /// Latency of validations, from the moment they were due: the delay with which their pair started,
-    /// and then the time from when the ticket was there.
+    /// Validation latency plus the start delay of its pair.
     pub validate: LatencyHistogram,
-    /// The same only from when the ticket was there, which hides earlier delays.
+    /// Validation latency from the arrival of the ticket, which hides earlier delays.
     pub validate_uncorrected: LatencyHistogram,
-    /// Judged answers, including those before the measurement.
+    /// All verified responses, including those of the warmup.
     pub tally: ResponseTally,
 }
 
@@ -167,7 +161,7 @@ impl LoadResult {
         rate_over(self.operations, self.seconds)
     }
 
-    /// Adds the results of another worker, or of another round at the same time.
+    /// Adds results that were measured concurrently, such as those of another worker.
     pub fn merge(&mut self, other: &Self) {
         self.operations += other.operations;
         self.unsent += other.unsent;
@@ -178,7 +172,7 @@ impl LoadResult {
         self.tally.merge(other.tally.clone());
     }
 
-    /// `count` operations that have waited `time` without an answer.
+    /// Records `count` operations that waited for `time` without a response.
     fn record_unanswered(&mut self, operation: LoadOperation, time: Duration, count: u64) {
         self.total.record_many(time, count);
         if matches!(operation, LoadOperation::Issue | LoadOperation::Pair) {
@@ -189,17 +183,17 @@ impl LoadResult {
         }
     }
 
-    /// As [`LoadResult::merge`], for a later round.
+    /// Like [`LoadResult::merge`], but also adds the duration.
     pub fn append(&mut self, other: &Self) {
         self.merge(other);
         self.seconds += other.seconds;
     }
 }
 
-/// Runs one load on a thread of its own.
+/// Runs the load on a dedicated thread.
 ///
 /// # Errors
-/// When a server cannot be reached at all; wrong answers are in the tally.
+/// Fails if a server is unreachable. Incorrect responses go into the tally.
 pub async fn run(
     target: &Arc<LoadTarget>,
     plan: &LoadPlan,
@@ -244,7 +238,7 @@ async fn run_workers(
     Ok(total)
 }
 
-/// Counts an operation whose answer did not come before the end of the run.
+/// Records an operation that got no response before the end of the run.
 fn record_timeout(tally: &mut ResponseTally) {
     tally.record_failure(FailureKind::NoResponse, || "no answer in time".to_owned());
 }

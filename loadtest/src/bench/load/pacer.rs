@@ -1,8 +1,7 @@
-//! Decides when each operation of a load is due, and which ones count.
+//! Schedules the operations of a load.
 //!
-//! Promises: at a rate, operation `n` is due at start + n / rate; operations start at most a
-//! millisecond late (the timer's resolution, which counts as latency) and never early; for operations
-//! that no worker took, the waiting time is known. Does not: send anything.
+//! At a fixed rate, operation `n` is due at `start + n / rate`. It never starts early. The timer
+//! may delay it by up to a millisecond, which is included in its latency.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,24 +11,23 @@ use crate::clock;
 use crate::run::build::as_u64;
 use crate::schedule::{ScheduleSlot, slot_offset};
 
-/// Most different waiting times that are reported for operations that no worker took; there may be
-/// millions of these.
+/// There may be millions of unsent operations, so their waiting times are reported in groups.
 const MAX_UNSENT_GROUPS: u64 = 10_000;
 
-/// The schedule of one load; workers take turns from it.
+/// A schedule that all workers of a load share.
 #[derive(Debug)]
 pub struct Pacer {
     start: Instant,
     measure_from: Instant,
     measure_until: Instant,
-    /// After this time, answers are no longer waited for.
+    /// When workers stop waiting for responses.
     pub deadline: Instant,
     per_second: Option<f64>,
     next: AtomicU64,
 }
 
 impl Pacer {
-    /// Begins now.
+    /// Creates a schedule that starts now.
     pub fn new(plan: &LoadPlan, timeout: Duration) -> Self {
         let start = clock::monotonic();
         let measure_from = start + plan.warmup;
@@ -44,7 +42,7 @@ impl Pacer {
         }
     }
 
-    /// Waits for the next turn; `None` when the time is over.
+    /// Waits until the next operation is due. Returns `None` after the end of the load.
     pub async fn next_slot(&self) -> Option<ScheduleSlot> {
         let now = clock::monotonic();
         if now >= self.measure_until {
@@ -64,8 +62,8 @@ impl Pacer {
         Some(ScheduleSlot { index, due })
     }
 
-    /// Whether the latency of an operation that was due at `due` and ended at `end` counts. At a
-    /// rate, the time at which it was due decides, so that late operations are not left out.
+    /// Whether an operation's latency belongs to the measurement. At a fixed rate this depends on
+    /// the scheduled start, so that late operations are included.
     pub fn should_record(&self, due: Instant, end: Instant) -> bool {
         match self.per_second {
             Some(_) => due >= self.measure_from,
@@ -84,8 +82,8 @@ impl Pacer {
             .saturating_duration_since(self.measure_from)
     }
 
-    /// The operations that were due within the measurement, which ended at `now`, and that no worker took:
-    /// their waiting times, and how many waited that long.
+    /// Returns the operations that were due during the measurement but never sent, as pairs of
+    /// waiting time and count.
     pub fn unsent(&self, now: Instant) -> Vec<(Duration, u64)> {
         let end = now.min(self.measure_until);
         let due_before = |moment: Instant| {

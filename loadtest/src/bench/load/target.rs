@@ -1,8 +1,4 @@
-//! The measured servers: their URLs, people who are signed in there, and the applications that
-//! these visit.
-//!
-//! Promises: people sign in through the same URL that is measured, as browsers do. Does not:
-//! measure.
+//! The servers under load, with the sessions and services that the load uses.
 
 use std::sync::Arc;
 
@@ -14,40 +10,39 @@ use crate::http::HttpClient;
 use crate::issued::IssuedTickets;
 use crate::verify::ExpectedAttributes;
 
-/// Most people that a load signs in; when there are more connections, they share these.
+/// Connections beyond this number share sessions.
 const MAX_SESSIONS: usize = 32;
-/// Number of applications that are visited.
 const SERVICE_COUNT: u64 = 3;
 
-/// A server, or several, under load.
+/// One or more servers under load.
 pub struct LoadTarget {
-    /// Its name in tables.
+    /// The name shown in tables.
     pub name: String,
-    /// Opens the connections.
     pub client: HttpClient,
     /// Base URLs with the context path; each worker has a connection to each.
     pub base_urls: Vec<String>,
-    /// `Cookie` headers of people who are signed in.
+    /// The `Cookie` header of each session.
     pub cookies: Vec<String>,
-    /// The names of their sessions in the history.
+    /// The name of each session in the history.
     pub(super) sessions: Vec<String>,
-    /// Applications.
+    /// Service URLs.
     pub services: Vec<String>,
     /// The user name that every validation must return.
     pub user: String,
     /// The attributes that every validation must return.
     pub(super) attributes: ExpectedAttributes,
-    /// Tickets so far; `None` for a server that always returns the same answer.
+    /// Detects duplicate tickets. `None` for a baseline server, which always returns the same
+    /// ticket.
     pub(super) issued: Option<IssuedTickets>,
     /// Used by operations that create and end sessions.
     pub harness: Harness,
 }
 
-/// The way that requests take.
+/// How requests reach the nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RequestRoute {
-    /// Through the front door.
+    /// Through the reverse proxy.
     #[default]
     #[serde(rename = "front")]
     Proxy,
@@ -56,7 +51,6 @@ pub enum RequestRoute {
 }
 
 impl RequestRoute {
-    /// In words, for people.
     pub fn description(self) -> &'static str {
         match self {
             Self::Proxy => "through the reverse proxy",
@@ -66,10 +60,10 @@ impl RequestRoute {
 }
 
 impl LoadTarget {
-    /// The cluster of `lab`, with enough people for `connections` workers.
+    /// Targets the cluster and logs in enough users for `connections` workers.
     ///
     /// # Errors
-    /// When it is not healthy, or a person cannot sign in.
+    /// Fails if the cluster is unhealthy or a login fails.
     pub async fn for_cluster(
         harness: &Harness,
         route: RequestRoute,
@@ -112,7 +106,7 @@ impl LoadTarget {
         }))
     }
 
-    /// A server at `doors` that returns the answers of `like` without doing the work.
+    /// Targets baseline servers that replay the responses of `original`.
     pub fn for_baseline(original: &Self, base_urls: Vec<String>) -> Arc<Self> {
         Arc::new(Self {
             name: "constant".to_owned(),
@@ -129,7 +123,7 @@ impl LoadTarget {
     }
 }
 
-/// The path of a base URL: `/cas`.
+/// Returns the path of a base URL, such as `/cas`.
 pub fn context_path(base: &str) -> &str {
     let rest = base.split_once("://").map_or(base, |(_, rest)| rest);
     rest.find('/')

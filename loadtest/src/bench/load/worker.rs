@@ -1,8 +1,7 @@
-//! One worker: a connection to each server, complete requests that are prepared before the clock
-//! starts, and the judgement of the answers.
+//! A worker that sends the requests of a load and verifies the responses.
 //!
-//! Promises: an answer that is byte for byte the same as one that was right before is right; any
-//! other is parsed as a client would. Does not: decide when to send ([`super::pacer`]).
+//! It has one connection to each server and serializes its requests before the measurement. A
+//! validation response is parsed only if it differs from the last correct one.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,24 +23,22 @@ use crate::stop::StopSignal;
 use crate::verify::{self, FailureKind};
 use crate::virtual_user::{self, LoginResponse, VirtualUser};
 
-/// One worker.
 pub struct LoadWorker {
     target: Arc<LoadTarget>,
     endpoints: Vec<WorkerEndpoint>,
     number: usize,
-    /// For each service, the last validation that was parsed and found right.
+    /// The last correct validation response for each service.
     verified_bodies: Vec<Vec<u8>>,
     request: Vec<u8>,
     result: LoadResult,
 }
 
 struct WorkerEndpoint {
-    /// Its base URL.
     base_url: String,
     connection: RawConnection,
     /// Complete ticket requests, for each service.
     issue_requests: Vec<Vec<u8>>,
-    /// Validations up to the ticket, for each service.
+    /// The part of a validation request before the ticket, for each service.
     validate_prefixes: Vec<Vec<u8>>,
     /// The rest of the request after the ticket.
     validate_suffix: Vec<u8>,
@@ -78,10 +75,10 @@ impl WorkerEndpoint {
 }
 
 impl LoadWorker {
-    /// Opens its connections.
+    /// Connects to each server.
     ///
     /// # Errors
-    /// When a server cannot be reached.
+    /// Fails if a server is unreachable.
     pub async fn connect(target: &Arc<LoadTarget>, number: usize) -> anyhow::Result<Self> {
         let mut endpoints = Vec::with_capacity(target.base_urls.len());
         for base in &target.base_urls {
@@ -103,9 +100,9 @@ impl LoadWorker {
         })
     }
 
-    /// Works until the time is over.
+    /// Runs operations until the schedule ends or `stop` is set.
     pub async fn run(mut self, pacer: Arc<Pacer>, plan: LoadPlan, stop: StopSignal) -> LoadResult {
-        // True when the time for answers is over, false when the whole run ends early.
+        // Resolves to true at the response deadline, and to false on an interrupt.
         let mut shutdown = pin!(async {
             tokio::select! {
                 () = clock::sleep_until(pacer.deadline) => true,
@@ -146,7 +143,7 @@ impl LoadWorker {
         self.result
     }
 
-    /// Whether the answer was right.
+    /// Returns whether the response was correct.
     async fn run_operation(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
         match plan.operation {
             LoadOperation::Issue => self.measure_issue(pacer, slot).await.is_some(),
@@ -158,7 +155,8 @@ impl LoadWorker {
         }
     }
 
-    /// Counts an operation with a right answer at `end`, `time` after it was due.
+    /// Records a correct response with latency `time`. Returns whether it belongs to the
+    /// measurement.
     fn record_success(
         &mut self,
         pacer: &Pacer,
@@ -174,7 +172,7 @@ impl LoadWorker {
         is_measured
     }
 
-    /// An operation without an answer in time has waited at least this long.
+    /// Records the time until a timeout as a lower bound of the latency.
     fn record_if_timed_out(&mut self, plan: &LoadPlan, pacer: &Pacer, due: Instant) {
         let end = clock::monotonic();
         let time = end.saturating_duration_since(due);
@@ -183,7 +181,6 @@ impl LoadWorker {
         }
     }
 
-    /// Requests a ticket; only this is measured.
     async fn measure_issue(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> Option<String> {
         let ticket = self.issue(slot.index).await?;
         let end = clock::monotonic();
@@ -194,8 +191,8 @@ impl LoadWorker {
         Some(ticket)
     }
 
-    /// A ticket and its validation. When only validations are measured, the ticket is not part of
-    /// the measurement.
+    /// Requests a ticket and validates it. The ticket request is not timed if the plan measures
+    /// only validations.
     async fn measure_pair(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
         let start_delay = clock::since(slot.due);
         let Some(ticket) = self.issue(slot.index).await else {
@@ -234,7 +231,7 @@ impl LoadWorker {
         u64::try_from(self.number).unwrap_or(0)
     }
 
-    /// Counts an operation that was prepared earlier and took `time`.
+    /// Records an operation on a ticket or session from a prepared batch.
     pub(super) fn record_batched(&mut self, operation: LoadOperation, time: Duration) {
         self.result.operations += 1;
         self.result.total.record(time);
@@ -244,7 +241,6 @@ impl LoadWorker {
         }
     }
 
-    /// The mistakes so far.
     pub(super) fn failure_count(&self) -> u64 {
         self.result.tally.failure_count()
     }
@@ -279,7 +275,6 @@ impl LoadWorker {
         is_correct
     }
 
-    /// Creates a session that is to be ended.
     pub(super) async fn create_session(&mut self) -> Option<VirtualUser> {
         let harness = self.target.harness.clone();
         let mut user = VirtualUser::new(&harness);
@@ -293,13 +288,13 @@ impl LoadWorker {
         None
     }
 
-    /// Ends a session; whether that was acknowledged.
+    /// Returns whether the logout was acknowledged.
     pub(super) async fn end_session(&mut self, user: &VirtualUser) -> bool {
         let response = user.logout(&self.target.harness.cluster.proxy_url).await;
         verify::logout(&mut self.result.tally, response)
     }
 
-    /// Asks for a ticket.
+    /// Requests a service ticket.
     pub(super) async fn issue(&mut self, index: u64) -> Option<String> {
         let service = wrap_index(index, self.target.services.len());
         let endpoint_index = wrap_index(index, self.endpoints.len());
@@ -364,7 +359,7 @@ impl LoadWorker {
         let url = self.target.services.get(service).map_or("", String::as_str);
         let pending = virtual_user::begin_validation(history, &endpoint.base_url, url, ticket);
         let reply = endpoint.connection.exchange(&self.request).await;
-        // Parsed at once only for a history: a known answer need not be parsed.
+        // The closure runs only when a history is recorded, so the fast path still avoids parsing.
         pending.end_with(|history| {
             virtual_user::validation_outcome(history, &read_validation(&reply))
         });

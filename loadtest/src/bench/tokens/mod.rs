@@ -1,11 +1,12 @@
-//! `bench tokens`: what applications with OpenID Connect cost the nodes, beside one with CAS.
+//! `bench tokens`: compares the CPU cost of OpenID Connect with that of CAS.
 //!
-//! The bench starts a cluster of its own with two such applications: tokens for one are signed with RSA, for the other with P-256.
-//! What is compared takes turns. A validation and an exchange cost processor time of all nodes. `userinfo` and introspection are
-//! compared with a bare handler: one node and one handler answer as fast as they can, and what each needs for a request is its rate.
+//! The benchmark starts its own cluster with two clients, whose tokens are signed with RSA and with
+//! P-256. Validations and code exchanges alternate, and are measured in CPU time of all nodes.
+//! `userinfo` and introspection saturate one node, and their CPU time per request is compared with
+//! a baseline server's.
 //!
-//! Promises: every answer is checked; a code that all nodes get at the same moment must give tokens once at most, and these must
-//! have ended afterwards. Does not: measure latency.
+//! Finally, authorization codes are sent to all nodes at once. Each must yield tokens at most once,
+//! and those tokens must then be revoked.
 
 mod repeat;
 
@@ -41,13 +42,12 @@ use crate::virtual_user::VirtualUser;
 use repeat::{REPEATS, repeat};
 
 const NODES: usize = 3;
-/// Signatures in the measurement of one.
 const SIGNATURE_SAMPLES: u32 = 1_000;
-/// What a code exchange may cost: a validation and this many RSA signatures.
+/// A code exchange may cost one validation plus this many RSA signatures.
 const MAX_RSA_SIGNATURES: f64 = 1.2;
 /// With P-256, it may cost this many validations.
 const MAX_P256_VALIDATIONS: f64 = 1.2;
-/// Share of the rate of a bare handler that `userinfo` and introspection should reach.
+/// The share of the baseline rate that `userinfo` and introspection should reach.
 const MIN_BASELINE_SHARE: f64 = 0.5;
 
 /// What to do.
@@ -73,7 +73,7 @@ pub struct TokenBenchOptions {
     pub folder: PathBuf,
 }
 
-/// Processor time for one request, by what was asked for.
+/// CPU time per request.
 #[derive(Debug, Default)]
 struct RequestCosts {
     validation: Duration,
@@ -84,7 +84,6 @@ struct RequestCosts {
     baseline: Duration,
 }
 
-/// The cluster under measurement.
 struct TokenBench<'a> {
     harness: &'a Harness,
     nodes: ProcessGroup,
@@ -94,10 +93,10 @@ struct TokenBench<'a> {
     connections: usize,
 }
 
-/// Runs it.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// When the cluster does not start, is not healthy or does not take the applications.
+/// Fails if the cluster does not start, is unhealthy or rejects the clients.
 pub async fn run(
     options: &TokenBenchOptions,
     stop: &StopSignal,
@@ -136,7 +135,7 @@ pub async fn run(
     Ok(run)
 }
 
-/// Gives the cluster a key of each kind and the applications, and waits until all nodes have them.
+/// Creates both signing keys, registers the clients, and waits until all nodes have the keys.
 async fn register_clients(castor: &Path, folder: &Path, harness: &Harness) -> anyhow::Result<()> {
     let config = harness.cluster.node(0).config.as_ref();
     let config = config.context("the cluster names no configuration file")?;
@@ -256,7 +255,7 @@ impl TokenBench<'_> {
         &self.harness.cluster.node(index % NODES).url
     }
 
-    /// Tickets that wait for their validation at another node.
+    /// Obtains tickets and returns requests that validate each at another node.
     async fn prepare_validations(&mut self) -> Vec<HttpRequest> {
         let mut requests = Vec::new();
         for index in 0..self.count {
@@ -271,7 +270,7 @@ impl TokenBench<'_> {
         requests
     }
 
-    /// Codes that wait for their exchange at another node.
+    /// Obtains codes and returns requests that exchange each at another node.
     async fn prepare_exchanges(
         &mut self,
         client: TestOidcClient,
@@ -298,7 +297,8 @@ impl TokenBench<'_> {
         TestOidcClient::access_token(&response).context("no access token")
     }
 
-    /// Sends these requests, and returns the processor time that the nodes needed. Every answer must contain a text.
+    /// Sends the requests and returns the CPU time that the nodes used. Each response must contain
+    /// `expected`.
     async fn measure_cpu(&mut self, requests: Vec<HttpRequest>, expected: &str) -> Duration {
         let before = self.nodes.cpu_time();
         let (mut requests, mut in_flight) = (requests.into_iter(), JoinSet::new());
@@ -323,7 +323,8 @@ impl TokenBench<'_> {
         (self.tally).record_failure(FailureKind::NoResponse, || error.to_string());
     }
 
-    /// Shows codes at all nodes at the same moment. Returns how many of them had one winner at most, whose tokens had ended.
+    /// Exchanges each code at all nodes at once. Returns how many races had at most one winner,
+    /// whose token was then revoked.
     async fn race(&mut self, races: u64) -> anyhow::Result<u64> {
         let progress = ProgressReporter::new("races", races);
         let mut passed = 0;
@@ -374,7 +375,7 @@ fn record_rejection(tally: &mut ResponseTally, response: &HttpResponse) {
     tally.record_failure(kind, || format!("status {status}"));
 }
 
-/// Processor time of an RSA signature on this machine.
+/// Returns the CPU time of one RSA signature on this machine.
 fn measure_rsa_signature() -> anyhow::Result<Duration> {
     let key = RsaKeyPair::generate(KeySize::Rsa2048).context("cannot make an RSA key")?;
     let (mut signature, random) = (vec![0; key.public_modulus_len()], SystemRandom::new());

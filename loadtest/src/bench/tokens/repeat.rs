@@ -1,4 +1,4 @@
-//! Sends one request again and again, as fast as a server answers.
+//! Repeats one request as fast as the server responds.
 
 use std::io::Write as _;
 
@@ -9,13 +9,13 @@ use crate::bench::load::target::context_path;
 use crate::http::{HttpClient, HttpRequest};
 
 const CONNECTIONS: u64 = 32;
-/// Requests in all. The kernel counts processor time in hundredths of a second, so a few would count as nothing.
+/// The kernel reports CPU time in units of 10 ms, so a measurement needs many requests.
 pub(super) const REPEATS: u64 = CONNECTIONS * 400;
 
 /// Sends `call` [`REPEATS`] times.
 ///
 /// # Errors
-/// When an answer is missing, or does not contain the text `right`.
+/// Fails if a response is missing or does not contain `expected`.
 pub(super) async fn repeat(
     client: &HttpClient,
     call: &HttpRequest,
