@@ -1,7 +1,7 @@
-//! What the wire costs: encoding and decoding, joining, sealing and opening, signing and verifying, by batch size.
+//! Benchmarks encoding, decoding, joining, sealing, opening, signing and verifying, by batch size.
 //!
-//! `cargo bench -p castor-proto --bench wire`. A batch holds that many new sessions, each with ten attributes, and is
-//! one envelope. Figures are for a whole batch; per session they are that divided by its size.
+//! Run with `cargo bench -p castor-proto --bench wire`. A batch is one envelope of new sessions
+//! with ten attributes each. Results are per batch, not per session.
 
 #![allow(
     clippy::unwrap_used,
@@ -211,7 +211,7 @@ fn envelopes(criterion: &mut Criterion) {
     });
 }
 
-/// The cipher of batches beside the crate that has all of it.
+/// Compares our XChaCha20-Poly1305 with the `chacha20poly1305` crate.
 fn ciphers(criterion: &mut Criterion) {
     let (key, nonce, header) = ([1; 32], [2; 24], [3; 120]);
     let reference = XChaCha20Poly1305::new(&key.into());

@@ -1,17 +1,17 @@
-//! The only file that names the serializer.
+//! Serialization. This is the only module that names the serializer.
 //!
-//! The format is bincode 2 "standard": little-endian integers of variable length, lengths before sequences,
-//! enum tags in declaration order, no field names. `wincode` implements it (decision 0001). Golden bytes in
-//! `testdata/` fix the format, and a test compares it with bincode itself, so another implementation can take
-//! over without a change of the wire.
+//! The format is bincode 2 "standard": little-endian varints, length-prefixed sequences, enum tags
+//! in declaration order, and no field names. `wincode` implements it (decision 0001). Golden files
+//! in `testdata/` pin the format, and a test compares it with bincode itself, so the implementation
+//! can be replaced without changing the wire.
 //!
-//! Promises: [`decode`] returns for every input, refuses bytes after the value, reads at most [`MAX_DECODE_BYTES`]
-//! bytes, and lets no encoded length claim more memory than that. Both limits are part of the configuration's
-//! type, so no caller can forget them. There is no schema evolution: a changed type needs a new wire version.
-//! Later releases add data to ticket bodies with [`crate::fields`].
+//! [`decode`] never panics, rejects trailing bytes, reads at most [`MAX_DECODE_BYTES`] bytes, and
+//! allocates no more than that for any encoded length. Both limits are part of the configuration
+//! type, so callers cannot forget them. There is no schema evolution: changing a type needs a new
+//! wire version. Later releases add data to ticket bodies with [`crate::fields`].
 //!
-//! Types of this crate write `use crate::codec::{SchemaRead, SchemaWrite}` and derive both. The derived code
-//! names the serializer by its absolute path, so no other file has to.
+//! Types in this crate import and derive `crate::codec::{SchemaRead, SchemaWrite}`. The derived
+//! code refers to the serializer by its absolute path.
 
 use wincode::ReadError;
 use wincode::config::{Configuration, deserialize_exact, serialize};
@@ -27,8 +27,8 @@ use crate::limits::MAX_DECODE_BYTES;
 pub type ReadConfig =
     Configuration<true, MAX_DECODE_BYTES, BincodeLen, LittleEndian, VarInt, u32, MAX_DECODE_BYTES>;
 
-/// The configuration for writing. It has no limits and so cannot fail; whoever makes a value keeps it small
-/// enough.
+/// The configuration for writing. It has no limits and so cannot fail; callers must keep values
+/// small enough.
 pub type WriteConfig =
     Configuration<true, { usize::MAX }, BincodeLen, LittleEndian, VarInt, u32, { usize::MAX }>;
 
@@ -42,9 +42,8 @@ impl<T: for<'de> SchemaRead<'de, ReadConfig, Dst = T>> Decode for T {}
 
 /// Encodes a value.
 ///
-/// This cannot fail. The serializer's write errors are limits, which are off here, lengths and tags beyond 64
-/// and 32 bits, and a full writer, but a vector grows. If an error occurred all the same, the result would be
-/// empty, and no message decodes from that.
+/// This cannot fail: limits are disabled, lengths and tags fit in 64 and 32 bits, and the output
+/// vector grows. If it failed anyway, the result would be empty, which is not a valid message.
 #[must_use]
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     let result = serialize(value, WriteConfig::new());
@@ -52,20 +51,22 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     result.unwrap_or_default()
 }
 
-/// The bytes before the encoded elements of a list. With the elements they are the [`encode`]d list.
+/// Returns the length prefix of a list. Followed by the encoded elements, it equals the output of
+/// [`encode`].
 #[must_use]
 pub fn list_prefix(elements: usize) -> Vec<u8> {
     encode(&(elements as u64))
 }
 
-/// A type that can be read without copying its texts.
+/// A type that can be decoded without copying its strings.
 pub trait DecodeBorrowed<'a>: SchemaRead<'a, ReadConfig, Dst = Self> {}
 impl<'a, T: SchemaRead<'a, ReadConfig, Dst = T>> DecodeBorrowed<'a> for T {}
 
-/// Like [`decode`], but texts stay where they are in `bytes`.
+/// Like [`decode`], but borrows strings from `bytes`.
 ///
 /// # Errors
-/// Those of [`decode`].
+///
+/// See [`decode`].
 pub fn decode_borrowed<'a, T: DecodeBorrowed<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     if bytes.len() > MAX_DECODE_BYTES {
         return Err(DecodeError::TooLarge);
@@ -73,10 +74,11 @@ pub fn decode_borrowed<'a, T: DecodeBorrowed<'a>>(bytes: &'a [u8]) -> Result<T, 
     deserialize_exact::<T, ReadConfig>(bytes, ReadConfig::new()).map_err(to_decode_error)
 }
 
-/// Like [`decode_borrowed`], for a value with more bytes behind it. Returns the value and these bytes.
+/// Like [`decode_borrowed`], but allows trailing bytes and returns them.
 ///
 /// # Errors
-/// Those of [`decode`] except [`DecodeError::Trailing`].
+///
+/// See [`decode`]. [`DecodeError::Trailing`] does not occur.
 pub fn decode_first<'a, T: DecodeBorrowed<'a>>(
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), DecodeError> {
@@ -91,8 +93,9 @@ pub fn decode_first<'a, T: DecodeBorrowed<'a>>(
 /// Decodes exactly one value from all of `bytes`.
 ///
 /// # Errors
-/// [`DecodeError`] for any bytes that are not such a value; never a panic or a large allocation. The caller
-/// counts the refusal and drops the message.
+///
+/// Fails on any invalid input, without panicking or allocating much memory. The caller should count
+/// the error and drop the message.
 pub fn decode<T: Decode>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_borrowed(bytes)
 }

@@ -1,9 +1,10 @@
-//! What changes about a ticket, and how nodes agree on it whatever the order of the changes.
+//! The mutable state of a ticket, which converges on all nodes regardless of the order of changes.
 //!
-//! An [`Entry`] is a join-semilattice (rule 13). Its body never changes but may be absent. The last use is a
-//! maximum. Visited services are a bounded map that keeps the latest use of each. Destroyed and decided stay
-//! once they are set. A delta is an entry with most fields empty, so one [`Entry::join`] serves deltas,
-//! snapshots and repairs. Any of them may be lost, repeated or reordered.
+//! An [`Entry`] is a join-semilattice (rule 13). Its body is immutable but may be absent. The last
+//! use is a maximum. Visited services are a bounded map that keeps the latest use of each.
+//! `destroyed` and `decided` are never unset. A delta is an entry with most fields empty, so
+//! [`Entry::join`] handles deltas, snapshots and repairs alike. Any of them may be lost, repeated
+//! or reordered.
 
 use std::sync::Arc;
 
@@ -12,12 +13,13 @@ use crate::ids::{ClaimId, TicketTime};
 use crate::limits;
 use crate::ticket::{TicketKey, TicketKind};
 
-/// The hash of a registered service and a path, which names one visited service within a session.
+/// Identifies a visited service within a session. It is a hash of the registered service and the
+/// URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct ServiceKey(pub u64);
 
 impl ServiceKey {
-    /// From a registered service's id and a service URL, without query and fragment.
+    /// Hashes a registered service's id and a service URL, ignoring query and fragment.
     pub fn new(registered_service: i64, url: &str) -> Self {
         let url = url.as_bytes();
         let path = &url[..memchr::memchr2(b'?', b'#', url).unwrap_or(url.len())];
@@ -43,8 +45,8 @@ pub struct ServiceUse {
 }
 
 impl ServiceUse {
-    /// Its place among the services of a session. A call by another service in the user's name has one of its own:
-    /// it must not hide that the user has logged in there, too.
+    /// Returns the key of this visit. A proxied call gets a separate key, so that it does not
+    /// overwrite the user's own login to the same service.
     pub fn key(&self, registered_service: i64) -> ServiceKey {
         let ServiceKey(key) = ServiceKey::new(registered_service, &self.url);
         let is_proxied = self.ticket.starts_with(TicketKind::Pt.prefix());
@@ -65,18 +67,18 @@ pub enum DestroyReason {
     Logout,
     /// An operator ended the session.
     Operator,
-    /// A newer session took its place.
+    /// A newer session replaced it.
     Replaced,
 }
 
-/// What one node knows about one ticket, and also a change of it.
+/// One node's state of a ticket. The same type represents a delta.
 #[derive(Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Entry {
-    /// Which ticket.
+    /// The ticket's key.
     pub key: TicketKey,
-    /// Its kind, because a tombstone may arrive before the body.
+    /// Stored separately from the body, because a tombstone may arrive first.
     pub kind: TicketKind,
-    /// When the ticket ends for good, which is also the end of its tombstone.
+    /// The latest possible expiry of the ticket, after which its tombstone is dropped too.
     pub hard_expiry: TicketTime,
     /// The encoded [`crate::ticket::TicketBody`], when known.
     pub body: Option<Arc<[u8]>>,
@@ -84,8 +86,9 @@ pub struct Entry {
     pub last_used: TicketTime,
     /// Visited services, sorted by key, at most [`limits::MAX_VISITED_SERVICES`].
     pub services: Vec<(ServiceKey, ServiceUse)>,
-    /// A map whose values only grow, sorted by key, with at most [`limits::MAX_VISITED_SERVICES`] items. A session has
-    /// [`Entry::pending_logouts`] in it, and an OAuth grant its [`Entry::refresh_state`]. Use these accessors.
+    /// A map whose values only grow, sorted by key, with at most [`limits::MAX_VISITED_SERVICES`]
+    /// items. Access it through [`Entry::pending_logouts`] for a session, and
+    /// [`Entry::refresh_state`] for an OAuth grant.
     pub watermarks: Vec<(ServiceKey, TicketTime)>,
     /// Never changes once it is set.
     pub destroyed: Option<DestroyReason>,
@@ -96,7 +99,7 @@ pub struct Entry {
 /// The newest refresh token of an OAuth grant (rule 37). Both values are 0 before the first rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefreshState {
-    /// Its number.
+    /// The token's sequence number.
     pub number: u64,
     /// When it became the newest.
     pub since: TicketTime,
@@ -108,38 +111,26 @@ impl RefreshState {
     const SINCE: ServiceKey = ServiceKey(1);
 }
 
-/// A [`ServiceUse`] that borrows its texts.
+/// A [`ServiceUse`] with borrowed strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaWrite)]
 pub struct ServiceUseRef<'a> {
-    /// As [`ServiceUse::stamp`].
     pub stamp: TicketTime,
-    /// As [`ServiceUse::ticket`].
     pub ticket: &'a str,
-    /// As [`ServiceUse::url`].
     pub url: &'a str,
 }
 
-/// An [`Entry`] that borrows its texts, for the digest of an entry that a store keeps in another form. It has
-/// the same encoding.
+/// An [`Entry`] with borrowed data and the same encoding. It lets a store with its own
+/// representation compute digests.
 #[derive(Clone, PartialEq, Eq, SchemaWrite)]
 pub struct EntryRef<'a> {
-    /// As [`Entry::key`].
     pub key: TicketKey,
-    /// As [`Entry::kind`].
     pub kind: TicketKind,
-    /// As [`Entry::hard_expiry`].
     pub hard_expiry: TicketTime,
-    /// As [`Entry::body`].
     pub body: Option<&'a [u8]>,
-    /// As [`Entry::last_used`].
     pub last_used: TicketTime,
-    /// As [`Entry::services`].
     pub services: Vec<(ServiceKey, ServiceUseRef<'a>)>,
-    /// As [`Entry::watermarks`].
     pub watermarks: Vec<(ServiceKey, TicketTime)>,
-    /// As [`Entry::destroyed`].
     pub destroyed: Option<DestroyReason>,
-    /// As [`Entry::decided`].
     pub decided: Option<ClaimId>,
 }
 
@@ -150,7 +141,7 @@ impl std::fmt::Debug for EntryRef<'_> {
 }
 
 impl EntryRef<'_> {
-    /// As [`Entry::state_digest`].
+    /// See [`Entry::state_digest`].
     pub fn state_digest(&self, digest_key: &[u8; 32]) -> u128 {
         keyed_digest(&codec::encode(self), digest_key)
     }
@@ -163,14 +154,14 @@ fn keyed_digest(state: &[u8], digest_key: &[u8; 32]) -> u128 {
     u128::from_le_bytes(half)
 }
 
-/// What happened to a value that was offered to a bounded map.
+/// The result of joining one value into a bounded map.
 #[derive(PartialEq, Eq)]
 enum SlotUpdate {
-    /// It was there already.
+    /// The map already had this value or a greater one.
     Unchanged,
-    /// It was added.
+    /// The value was inserted or updated.
     Stored,
-    /// It was added, and an older value was removed.
+    /// The value was inserted, and the oldest one was evicted.
     Displaced,
     /// The map is full, and everything in it is newer.
     Refused,
@@ -192,7 +183,7 @@ fn join_slot<V: Ord + Clone>(
             _ => SlotUpdate::Unchanged,
         },
         Err(index) if map.len() < limits::MAX_VISITED_SERVICES => {
-            // Each of very many tickets has few services, and doubling the capacity would reserve room
+            // There are many tickets with few services each, and normal growth would allocate room
             // for four.
             map.reserve_exact(1);
             map.insert(index, (key, value.clone()));
@@ -224,8 +215,9 @@ fn join_slot<V: Ord + Clone>(
     }
 }
 
-/// Joins one bounded list, sorted by key, into another: the rule for [`Entry::services`] and [`Entry::watermarks`],
-/// in whatever form a store keeps their values. Returns how many values were removed.
+/// Joins one sorted, bounded list into another, and returns the number of evicted values. It is
+/// generic so that stores can apply it to their own representation of [`Entry::services`] and
+/// [`Entry::watermarks`].
 pub fn join_list<V: Ord + Clone>(
     ours: &mut Vec<(ServiceKey, V)>,
     theirs: &[(ServiceKey, V)],
@@ -243,9 +235,9 @@ pub fn join_list<V: Ord + Clone>(
 /// What a join changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JoinEffects {
-    /// The entry is different now.
+    /// The entry changed.
     pub changed: bool,
-    /// The ticket is destroyed now and was not before.
+    /// The join destroyed the ticket.
     pub newly_destroyed: bool,
     /// Two different claims were reported as decided. This must never happen and needs an alarm.
     pub decided_conflict: bool,
@@ -271,7 +263,8 @@ impl std::fmt::Debug for Entry {
 }
 
 impl Entry {
-    /// An entry that names the ticket and knows nothing else about it.
+    /// Returns the bottom element of the lattice: an entry with no state besides the ticket's
+    /// identity.
     pub fn bottom(key: TicketKey, kind: TicketKind, hard_expiry: TicketTime) -> Self {
         Self {
             key,
@@ -286,7 +279,7 @@ impl Entry {
         }
     }
 
-    /// The visits of a session for which no logout request has been sent (rule 15b).
+    /// Returns the visits for which no logout request has been sent (rule 15b).
     pub fn pending_logouts(&self) -> impl Iterator<Item = &(ServiceKey, ServiceUse)> {
         let is_sent = |key, stamp| self.watermark(key).is_some_and(|sent| sent >= stamp);
         self.services
@@ -301,7 +294,7 @@ impl Entry {
         self.watermarks = sent;
     }
 
-    /// The newest refresh token of an OAuth grant.
+    /// Returns the state of an OAuth grant's newest refresh token.
     pub fn refresh_state(&self) -> RefreshState {
         RefreshState {
             number: self.watermark(RefreshState::NUMBER).unwrap_or(0),
@@ -325,9 +318,10 @@ impl Entry {
         self.watermarks.get(index).map(|(_, value)| *value)
     }
 
-    /// Adds what `other` knows about the same ticket. Commutative, associative and idempotent.
+    /// Merges the state in `other` into this entry. The operation is commutative, associative and
+    /// idempotent.
     ///
-    /// Does nothing if `other` is about another ticket.
+    /// Does nothing if `other` belongs to another ticket.
     pub fn join(&mut self, other: &Self) -> JoinEffects {
         if self.key != other.key {
             return JoinEffects::default();
@@ -338,7 +332,7 @@ impl Entry {
         effects
     }
 
-    /// Like [`Entry::join`], without the lists of services.
+    /// Like [`Entry::join`], but skips `services` and `watermarks`.
     pub fn join_fields(&mut self, other: &Self) -> JoinEffects {
         let mut effects = JoinEffects::default();
         if self.key != other.key {
@@ -352,8 +346,8 @@ impl Entry {
             self.kind = other.kind;
             effects.changed = true;
         }
-        // An id has one body for ever. If two bodies should differ all the same, the smaller one wins on
-        // every node.
+        // A ticket's body never changes. If two bodies differ anyway, the smaller one wins on every
+        // node.
         if let Some(theirs) = &other.body
             && self.body.as_ref().is_none_or(|ours| theirs < ours)
         {
@@ -394,13 +388,13 @@ impl Entry {
         }
     }
 
-    /// The digest of the whole state (rule 19). Equal entries have equal digests on every node, and the
-    /// digest of a shard is the XOR of those of its entries.
+    /// Returns the digest of the whole state (rule 19). Equal entries have equal digests on every
+    /// node, and the digest of a shard is the XOR of those of its entries.
     pub fn state_digest(&self, digest_key: &[u8; 32]) -> u128 {
         keyed_digest(&codec::encode(self), digest_key)
     }
 
-    /// Approximate size in a message, in bytes. An entry in the store takes less.
+    /// Estimates the size in a message, in bytes. An entry in the store takes less.
     pub fn weight(&self) -> usize {
         let services: usize = self
             .services
@@ -412,7 +406,7 @@ impl Entry {
             + self.watermarks.len() * 32
     }
 
-    /// Whether a decoded entry keeps the limits that can be checked without other data.
+    /// Checks the limits and ordering of a decoded entry.
     pub fn is_valid(&self) -> bool {
         let in_range = |time: TicketTime| time <= limits::MAX_WALL_MS;
         in_range(self.hard_expiry)

@@ -1,16 +1,15 @@
-//! What a peer, a file or a browser did wrong.
+//! Errors for invalid input from peers, files and browsers.
 //!
-//! Promises: no message contains a payload, a key or a ticket id, so every error may be logged. Each reason
-//! for refusing something from the network has a fixed word for the metric
-//! `castor_replication_rejected_total{reason}`.
+//! No message contains a payload, a key or a ticket id, so every error is safe to log. Each network
+//! error has a fixed label for the metric `castor_replication_rejected_total{reason}`.
 
 use crate::limits;
 
-/// Why bytes are not the encoding of the wanted type.
+/// An error in decoding a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// More bytes than a value of this kind may have.
+    /// The input exceeds the size limit.
     #[error("larger than the limit for its kind")]
     TooLarge,
     /// The bytes end inside a value.
@@ -19,18 +18,18 @@ pub enum DecodeError {
     /// Bytes remain after the value.
     #[error("bytes remain after the message")]
     Trailing,
-    /// A length claims more memory than one collection may have.
+    /// An encoded length exceeds the memory limit for one collection.
     #[error("a length in the message is beyond the limit")]
     LengthBeyondLimit,
-    /// A tag, number, character or combination that no encoder of ours writes.
+    /// An invalid tag, number or character.
     #[error("the message holds a value that does not exist: {0}")]
     Invalid(&'static str),
-    /// Well-formed, but against a rule for this type.
+    /// The value is well-formed, but violates a constraint of its type.
     #[error("breaks a rule of its kind")]
     Constraint,
 }
 
-/// Why bytes on a stream are not a frame.
+/// An error in the framing of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -57,7 +56,7 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// The word under which this refusal is counted.
+    /// Returns the metric label.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -78,7 +77,7 @@ pub enum OpenError {
     /// Longer than an envelope may be.
     #[error("the envelope is longer than the limit")]
     Oversize,
-    /// A wire version that this node does not speak.
+    /// This node does not support the wire version.
     #[error("the envelope has wire version {0}, which this node does not support")]
     Version(u16),
     /// Made for another cluster.
@@ -96,7 +95,8 @@ pub enum OpenError {
     /// The signature is not the sender's, or not for these bytes.
     #[error("the envelope's signature is not the sender's")]
     Signature,
-    /// Changed, made for another link, or sealed with another key of the same id.
+    /// The envelope was modified, made for another link, or sealed with a different key of the same
+    /// id.
     #[error("the envelope cannot be decrypted with its key")]
     Aead,
     /// Decrypted, but the content is not a list of messages.
@@ -108,7 +108,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The word under which this refusal is counted.
+    /// Returns the metric label.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -127,14 +127,14 @@ impl OpenError {
     }
 }
 
-/// Why a payload could not be sealed: a mistake in our own code or configuration.
+/// An error in sealing a payload. It indicates a bug or a misconfiguration on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SealError {
-    /// Longer than one sealed thing of this kind may be.
+    /// The payload exceeds the size limit.
     #[error("{len} bytes are more than the {max} that can be sealed at once")]
     TooLarge {
-        /// Bytes offered.
+        /// The payload size in bytes.
         len: usize,
         /// Limit, bytes.
         max: usize,
@@ -142,28 +142,28 @@ pub enum SealError {
     /// A node name is longer than the header can carry.
     #[error("a node name is longer than {max} bytes", max = crate::ids::NodeName::MAX)]
     Name,
-    /// The cryptographic library refused; with valid keys it does not.
+    /// The cryptographic library failed, which does not happen with valid keys.
     #[error("the cryptographic library refused to seal or sign")]
     Crypto,
 }
 
-/// Why a sealed value (cookie, sign-in form) is not one of ours. Deliberately coarse, because the browser
-/// gets the same answer in every case.
+/// An error in opening a sealed value, such as a cookie or a login form. It is deliberately coarse,
+/// because the browser gets the same response in every case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SealedValueError {
     /// Not base64url, too short, or too long.
     #[error("not a sealed value")]
     Malformed,
-    /// Sealed with a key that is not in the ring, or no longer.
+    /// Sealed with an unknown or removed key.
     #[error("sealed under a key that is not in the ring")]
     UnknownKey,
-    /// Changed, or sealed for another purpose or context.
+    /// Modified, or sealed for another purpose or context.
     #[error("cannot be decrypted with its key")]
     Forged,
 }
 
-/// Why a text is not a key ring. Never quotes the line, which may contain a secret.
+/// An error in parsing a key ring. It never quotes the line, which may contain a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyRingError {
@@ -172,10 +172,10 @@ pub enum KeyRingError {
     Line {
         /// Line number, from 1.
         line: usize,
-        /// What is wrong, and what belongs there.
+        /// The error and the expected syntax.
         problem: &'static str,
     },
-    /// The file is longer than any ring.
+    /// The file exceeds the size limit.
     #[error("the file is longer than {max} bytes", max = limits::MAX_KEY_FILE_BYTES)]
     TooLong,
     /// No line has the role `current`.
@@ -192,7 +192,7 @@ pub enum KeyRingError {
     DuplicateId(u32),
 }
 
-/// Why bytes are not an Ed25519 key.
+/// The bytes are not an Ed25519 private key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an Ed25519 private key")]
 pub struct InvalidSigningKeyError;

@@ -1,24 +1,24 @@
-//! Counters of failed sign-ins (rule 25), since wire version 2.
+//! Replicated counters of failed logins (rule 25), since wire version 2.
 //!
-//! A counter belongs to one key, one minute and one process, and only that process increases it. What an
-//! operator forgives is a second number that only grows. So nodes join two counters by the greater of each
-//! number, in any order and any number of times.
+//! A counter belongs to one key, one minute and one process, and only that process increments it.
+//! Failures that an operator clears are a second grow-only number. Counters are joined by taking
+//! the maximum of each number, so order and repetition do not matter.
 //!
-//! A key has a fixed size, whatever name somebody types, and does not contain the name: people sometimes type
-//! their password there.
+//! A key has a fixed size and does not contain the user name, because users sometimes type their
+//! password into that field.
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::ids::{Incarnation, WallMs};
 use crate::limits;
 
-/// Length of the minute that a counter belongs to, in milliseconds.
+/// The time span of one counter.
 pub const MINUTE_MS: u64 = 60_000;
 
-/// Who failed.
+/// The client address and user for which failures are counted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct FailureKey {
-    /// The address that the attempt came from, or the network that stands for it. IPv4 addresses are mapped
-    /// to IPv6.
+    /// The client's address, or the network prefix that represents it. IPv4 addresses are mapped to
+    /// IPv6.
     pub address: [u8; 16],
     /// Keyed digest of the user name. Absent in a counter for the address alone.
     pub user: Option<[u8; 16]>,
@@ -32,14 +32,14 @@ impl std::fmt::Debug for FailureKey {
     }
 }
 
-/// Which counter.
+/// Identifies a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct FailureCounterId {
     /// Minutes since the Unix epoch. The first field, so that the oldest counters sort first.
     pub minute: u32,
-    /// Who failed.
+    /// The address and user.
     pub key: FailureKey,
-    /// The process that counts.
+    /// The process that increments the counter.
     pub origin: Incarnation,
 }
 
@@ -48,7 +48,7 @@ pub struct FailureCounterId {
 pub struct FailureCount {
     /// Failures in this minute, as counted by this process.
     pub count: u32,
-    /// How many of them are forgiven.
+    /// How many of them have been cleared.
     pub forgiven: u32,
     /// When the latest of them happened.
     pub last: WallMs,
@@ -64,7 +64,7 @@ impl FailureCount {
         *self != before
     }
 
-    /// Failures that are not forgiven.
+    /// Returns the number of failures that have not been cleared.
     #[must_use]
     pub fn outstanding(&self) -> u32 {
         self.count.saturating_sub(self.forgiven)
@@ -74,7 +74,7 @@ impl FailureCount {
 /// A counter and its value.
 pub type FailureCounter = (FailureCounterId, FailureCount);
 
-/// The minute that a moment belongs to.
+/// Converts a time to minutes since the Unix epoch.
 #[must_use]
 pub fn minute_of(time: WallMs) -> u32 {
     u32::try_from(time / MINUTE_MS).unwrap_or(u32::MAX)

@@ -1,9 +1,8 @@
-//! Fields that later releases add to ticket bodies, sign-in forms and cookies.
+//! Extension fields that later releases append to ticket bodies, login forms and cookies.
 //!
-//! The layout of such a value never changes. Fields stand behind it, each with a number. Promises: a value
-//! without fields has the same bytes as before there were fields. Software that does not know a field keeps
-//! it and passes it on. A field can say that it must be understood; software that does not know it then does
-//! not use the value.
+//! The layout of the value itself never changes, and a value without fields has no extra bytes. A
+//! release that does not know a field preserves it and passes it on. If the unknown field is marked
+//! as essential, that release must not use the value.
 
 use crate::codec::{self, SchemaRead, SchemaWrite};
 use crate::error::DecodeError;
@@ -14,22 +13,23 @@ pub const MAX_FIELDS: usize = 32;
 /// Maximum length of a field's content, in bytes.
 pub const MAX_FIELD_BYTES: usize = 4 << 10;
 
-/// The byte before the fields. 1 stands for a value without any.
+/// The byte that precedes the fields. Version 1 is a value without fields.
 const VERSION: u8 = 2;
 
-/// Marks a session of `offline_access`: the key of the session in which somebody allowed it, then the client id of the
-/// application. It is not essential: a release that does not know it takes the session for one of a browser.
+/// Marks an `offline_access` session. It holds the key of the session in which the user granted
+/// access, followed by the client id. It is not essential: an older release treats the session as a
+/// browser session.
 pub const OFFLINE: u16 = 1;
 
 /// The numbers of the fields that this release knows.
 pub const KNOWN: &[u16] = &[OFFLINE];
 
-/// One field.
+/// A numbered extension field.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct ExtensionField {
-    /// Its number, which is never used for anything else.
+    /// Numbers are never reused.
     pub number: u16,
-    /// Whether software that does not know this field must not use the value.
+    /// Whether a release that does not know this field must reject the value.
     pub essential: bool,
     /// Its data.
     pub content: Vec<u8>,
@@ -39,7 +39,7 @@ pub struct ExtensionField {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fields(Vec<ExtensionField>);
 
-/// Why a value cannot have these fields.
+/// An invalid set of extension fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FieldError {
     /// More than [`MAX_FIELDS`].
@@ -54,7 +54,7 @@ pub enum FieldError {
     /// Some node may still run a release that does not know fields.
     #[error("no field can be added before the upgrade is finished: see `castor upgrade`")]
     TooEarly,
-    /// This release does not know a field that it must understand.
+    /// An essential field is unknown to this release.
     #[error("a field that must be understood is not known to this release")]
     NotUnderstood,
 }
@@ -71,13 +71,13 @@ impl Fields {
         Ok(fields)
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no fields.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The content of a field; `None` if it is absent.
+    /// Returns the content of a field.
     #[must_use]
     pub fn get(&self, number: u16) -> Option<&[u8]> {
         let index = self.0.binary_search_by_key(&number, |field| field.number);
@@ -87,7 +87,7 @@ impl Fields {
             .map(|field| field.content.as_slice())
     }
 
-    /// Whether `known` contains every field that must be understood.
+    /// Returns whether `known` contains all essential fields.
     #[must_use]
     pub fn are_understood(&self, known: &[u16]) -> bool {
         let is_unknown_essential =
@@ -95,7 +95,7 @@ impl Fields {
         !self.0.iter().any(|field| is_unknown_essential(&field))
     }
 
-    /// The bytes that stand behind the value; none if there are no fields.
+    /// Returns the bytes to append to the value, which are empty if there are no fields.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         if self.is_empty() {
@@ -106,10 +106,11 @@ impl Fields {
         bytes
     }
 
-    /// Reads the bytes that stand behind a value.
+    /// Decodes the bytes that follow a value.
     ///
     /// # Errors
-    /// The bytes are not fields as [`Fields::encode`] writes them.
+    ///
+    /// Fails unless they are in the format of [`Fields::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let Some((version, bytes)) = bytes.split_first() else {
             return Ok(Self::default());

@@ -1,13 +1,13 @@
-//! Length-prefixed frames on an ordered byte stream, without any input or output.
+//! Length-prefixed frames on an ordered byte stream, without I/O.
 //!
 //! ```text
 //! "CSTR" | layout u16 | kind u16 | length u32 | length bytes of payload      (little-endian)
 //! ```
 //!
-//! Promises: the decoder returns for every input and takes pieces of any size. It refuses a frame as soon as
-//! the twelve header bytes show that it is not acceptable, and holds at most one frame and one piece. It does
-//! not authenticate: TLS does that below it, and the envelope inside it. The layout never changes; the kind
-//! of a frame determines the layout of its payload.
+//! The decoder never panics and accepts chunks of any size. It rejects an invalid frame as soon as
+//! the header is complete, and buffers at most one frame and one chunk. Authentication is left to
+//! TLS and to the envelope. The header layout never changes; the frame kind determines the format
+//! of the payload.
 
 use crate::error::FrameError;
 use crate::limits;
@@ -26,7 +26,7 @@ pub const HEADER_BYTES: usize = 12;
 pub enum FrameKind {
     /// The first frame of a link, with the caller's name ([`crate::hello::Hello`]).
     Hello = 1,
-    /// The answer to it ([`crate::hello::HelloResponse`]).
+    /// The response to a hello ([`crate::hello::HelloResponse`]).
     HelloAnswer = 2,
     /// A sealed batch of messages ([`crate::seal`]).
     Envelope = 3,
@@ -34,12 +34,13 @@ pub enum FrameKind {
     Gossip = 4,
     /// Asks whether the other process is alive. Empty, and answered with the same kind.
     Probe = 5,
-    /// A sealed question of one application to another, answered by an [`Self::Envelope`] on the same stream.
+    /// A sealed peer query from the application layer, answered by an [`Self::Envelope`] on the
+    /// same stream.
     Question = 6,
 }
 
 impl FrameKind {
-    /// The kind with this number.
+    /// Returns the kind with this wire number.
     #[must_use]
     pub fn from_number(number: u16) -> Option<Self> {
         [
@@ -54,7 +55,7 @@ impl FrameKind {
         .find(|kind| *kind as u16 == number)
     }
 
-    /// Maximum length of a payload of this kind, in bytes.
+    /// Returns the size limit for payloads of this kind.
     #[must_use]
     pub fn max_payload_bytes(self) -> usize {
         match self {
@@ -75,10 +76,11 @@ pub struct Frame {
     pub payload: Vec<u8>,
 }
 
-/// The header of a frame with this kind and payload length.
+/// Encodes a frame header.
 ///
 /// # Errors
-/// [`FrameError::Oversize`] when no receiver would accept it.
+///
+/// Returns [`FrameError::Oversize`] if the payload exceeds the limit for its kind.
 pub fn header(kind: FrameKind, payload_len: usize) -> Result<[u8; HEADER_BYTES], FrameError> {
     let len = u32::try_from(payload_len).unwrap_or(u32::MAX);
     if payload_len > kind.max_payload_bytes() {
@@ -95,10 +97,11 @@ pub fn header(kind: FrameKind, payload_len: usize) -> Result<[u8; HEADER_BYTES],
     Ok(header)
 }
 
-/// Header and payload in one buffer.
+/// Encodes a header followed by the payload.
 ///
 /// # Errors
-/// [`FrameError::Oversize`] when no receiver would accept it.
+///
+/// Returns [`FrameError::Oversize`] if the payload exceeds the limit for its kind.
 pub fn encode(kind: FrameKind, payload: &[u8]) -> Result<Vec<u8>, FrameError> {
     let header = header(kind, payload.len())?;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + payload.len());
@@ -107,10 +110,11 @@ pub fn encode(kind: FrameKind, payload: &[u8]) -> Result<Vec<u8>, FrameError> {
     Ok(bytes)
 }
 
-/// Reads a header: kind and payload length.
+/// Parses a header into kind and payload length.
 ///
 /// # Errors
-/// [`FrameError`] when the header is not ours, or announces more than its kind may have.
+///
+/// Fails if the header is invalid, or if the length exceeds the limit for its kind.
 pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<(FrameKind, usize), FrameError> {
     let [m0, m1, m2, m3, l0, l1, k0, k1, n0, n1, n2, n3] = *bytes;
     if [m0, m1, m2, m3] != MAGIC {
@@ -132,9 +136,9 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<(FrameKind, usize), Fr
     }
 }
 
-/// Puts frames together from the pieces of a stream.
+/// Reassembles frames from the chunks of a stream.
 ///
-/// After an error the decoder cannot find the next frame, so every later call returns the same error.
+/// The decoder cannot resynchronize after an error, so every later call returns the same error.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: Vec<u8>,
@@ -142,24 +146,25 @@ pub struct FrameDecoder {
 }
 
 impl FrameDecoder {
-    /// An empty decoder.
+    /// Creates an empty decoder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds the next piece of the stream. First call [`Self::next_frame`] until it returns `None`, or memory
-    /// grows with every piece.
+    /// Appends a chunk. Call [`Self::next_frame`] until it returns `None` first, or the buffer
+    /// grows without bound.
     pub fn push(&mut self, chunk: &[u8]) {
         if self.failed.is_none() {
             self.buffer.extend_from_slice(chunk);
         }
     }
 
-    /// The next whole frame, or `None` when more bytes are needed.
+    /// Returns the next complete frame, or `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`FrameError`] as soon as the header is complete and not acceptable. Close the stream then.
+    ///
+    /// Fails as soon as an invalid header is complete. The caller must then close the stream.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, FrameError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());

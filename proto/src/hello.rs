@@ -1,8 +1,8 @@
-//! The first messages on a link, the same in every wire version.
+//! The handshake that opens a link.
 //!
-//! A hello travels inside mutual TLS, so both ends are known to have a certificate of the cluster's authority
-//! before anybody reads it. The answering node also checks that the name in the hello is in that certificate.
-//! Promises: the layout never changes, so any two releases can tell each other why they do not work together.
+//! It runs inside mutual TLS, so both ends already have a certificate from the cluster CA. The
+//! responder also checks that the name in the hello appears in that certificate. The layout is the
+//! same in every wire version, so that any two releases can report why they are incompatible.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ use crate::version::VersionRange;
 pub struct ClusterTag(pub [u8; 16]);
 
 impl ClusterTag {
-    /// The tag of the cluster with this name.
+    /// Derives the tag from a cluster name.
     #[must_use]
     pub fn from_name(cluster: &str) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 cluster tag v1");
@@ -34,7 +34,7 @@ impl fmt::Debug for ClusterTag {
     }
 }
 
-/// Who calls.
+/// The first message on a link, which identifies the caller.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Hello {
     /// The caller's cluster.
@@ -43,35 +43,35 @@ pub struct Hello {
     pub node: NodeName,
     /// The caller's incarnation (one process start).
     pub incarnation: Incarnation,
-    /// The wire versions that the caller speaks.
+    /// The wire versions that the caller supports.
     pub wire: VersionRange,
     /// Ids of the keys in the caller's key ring, so that a missing key is noticed at once.
     pub keys: Vec<u32>,
-    /// The address where the caller can be called, `host:port`.
+    /// The caller's advertised `host:port`.
     pub advertise: String,
     /// The caller's phase.
     pub phase: Phase,
 }
 
-/// The answer to a hello.
+/// The response to a hello.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum HelloResponse {
     /// The link is up.
     Accepted(HelloAccepted),
-    /// The link will be closed. The refusal says why, and what helps.
+    /// The link will be closed for this reason.
     Refused(HelloRefusal),
 }
 
-/// What the answering node says about itself when it accepts.
+/// The responder's identity and the negotiated wire version.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct HelloAccepted {
-    /// The answering node's name; must be in its certificate.
+    /// The responder's name; must be in its certificate.
     pub node: NodeName,
     /// Its incarnation.
     pub incarnation: Incarnation,
     /// The wire version that it chose from both ranges.
     pub wire: u16,
-    /// Where it can be called.
+    /// Its advertised address.
     pub advertise: String,
     /// Its phase.
     pub phase: Phase,
@@ -84,7 +84,7 @@ pub enum HelloRefusal {
     /// The caller belongs to another cluster.
     #[error("this node belongs to another cluster")]
     OtherCluster,
-    /// Another process has this name and still answers.
+    /// Another live process has this name.
     #[error("the node name is in use by a live process at {address}")]
     NameInUse {
         /// The address that this process advertises.
@@ -98,13 +98,13 @@ pub enum HelloRefusal {
         "no key of the cluster key ring is in common; `castor keys export` on another node prints the present ones"
     )]
     NoCommonKey,
-    /// The node was removed from the cluster for good.
+    /// The caller is banned from the cluster.
     #[error("this node name is banned from the cluster")]
     Banned,
     /// The certificate does not contain the name in the hello.
     #[error("the certificate was not issued for this node name")]
     NameNotInCertificate,
-    /// The caller has reached itself.
+    /// The caller has connected to itself.
     #[error("this is the calling node itself")]
     SelfConnection,
     /// A field is longer than allowed.
@@ -113,7 +113,7 @@ pub enum HelloRefusal {
 }
 
 impl HelloRefusal {
-    /// The word under which the refusing side counts it.
+    /// Returns the metric label used by the refusing node.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {
@@ -130,7 +130,7 @@ impl HelloRefusal {
 }
 
 impl Hello {
-    /// Whether every field is within its limit.
+    /// Returns whether every field is within its limit.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
         self.node.is_valid()
@@ -140,7 +140,7 @@ impl Hello {
 }
 
 impl HelloAccepted {
-    /// Whether every field is within its limit.
+    /// Returns whether every field is within its limit.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
         self.node.is_valid() && self.advertise.len() <= limits::MAX_ADDRESS_BYTES

@@ -11,16 +11,16 @@ use crate::codec::{SchemaRead, SchemaWrite};
 /// Milliseconds since the Unix epoch.
 pub type WallMs = u64;
 
-/// A moment of the cluster's own time, by which tickets expire (rule 10). It is in milliseconds and begins as a
-/// [`WallMs`], but does not follow steps of a host's clock.
+/// A point in the cluster's ticket time, by which tickets expire (rule 10). It is in milliseconds
+/// and starts out as a [`WallMs`], but does not follow jumps of a host's clock.
 pub type TicketTime = u64;
 
-/// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart. Every message
-/// and view has names, so a clone does not allocate.
+/// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart.
+/// Cloning does not allocate, because every message and view contains names.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct NodeName(Arc<String>);
 
-/// A name that is not a node name.
+/// An invalid node name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("a node name has 1 to 32 characters a-z, 0-9 and -, and starts with a letter or digit")]
 pub struct NodeNameError;
@@ -29,7 +29,7 @@ impl NodeName {
     /// Maximum length of a name, in bytes.
     pub const MAX: usize = 32;
 
-    /// Checks a name.
+    /// Validates a node name.
     pub fn parse(name: &str) -> Result<Self, NodeNameError> {
         if Self::is_valid_name(name) {
             Ok(Self(Arc::new(name.to_owned())))
@@ -38,12 +38,11 @@ impl NodeName {
         }
     }
 
-    /// Whether this name, which may come from the wire, follows the rules.
+    /// Validates a decoded name, which has not gone through `parse`.
     pub fn is_valid(&self) -> bool {
         Self::is_valid_name(&self.0)
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -70,7 +69,7 @@ impl fmt::Debug for NodeName {
     }
 }
 
-/// Whether a text can be a cluster's name: 1 to 40 characters `a-z`, `0-9` and `-`.
+/// Returns whether `name` is a valid cluster name: 1 to 40 characters `a-z`, `0-9` and `-`.
 #[must_use]
 pub fn is_cluster_name(name: &str) -> bool {
     let edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
@@ -86,8 +85,8 @@ pub fn is_cluster_name(name: &str) -> bool {
 /// The name of a zone: the nodes that fail together, such as those at one site. It follows the rules of a node's name.
 pub type ZoneName = NodeName;
 
-/// The random number of one process start (rule 1). A node that restarts has forgotten its votes, and its new
-/// incarnation says so. Incarnations are only compared for equality.
+/// A random id for one start of a process (rule 1). A new incarnation shows that the node has
+/// restarted and lost its votes. Incarnations are only compared for equality.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct Incarnation(pub [u8; 16]);
 
@@ -104,10 +103,11 @@ impl fmt::Display for Incarnation {
 }
 
 impl Incarnation {
-    /// Stands for whichever process has the name, in the view of a one-time code (rule 23). No process draws it.
+    /// A wildcard for any process of a node, used in the view of a one-time code (rule 23). No
+    /// process has this incarnation.
     pub const ANY: Self = Self([0; 16]);
 
-    /// Reads the 32 hexadecimal digits that `Display` writes, and accepts nothing else.
+    /// Parses exactly the 32 lowercase hex digits that `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
         let digit = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
         if text.len() != 32 || !text.bytes().all(digit) {
@@ -181,7 +181,7 @@ mod tests {
         );
         assert_eq!(Incarnation::parse("07"), None);
         assert_eq!(Incarnation::parse(&"zz".repeat(16)), None);
-        // `from_str_radix` alone would take a sign.
+        // `from_str_radix` alone would accept a sign.
         assert_eq!(Incarnation::parse(&"+7".repeat(16)), None);
     }
 }

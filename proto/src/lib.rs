@@ -1,20 +1,18 @@
-//! Everything that Castor nodes send to each other.
+//! The wire protocol between Castor nodes.
 //!
 //! From the inside out:
 //!
-//! * a [`ticket::TicketBody`] never changes; later releases may add [`fields`] to it;
-//! * a [`delta::Entry`] has what changes about a ticket, and can be joined;
-//! * a [`message::PeerMessage`] is what one engine says to another;
-//! * [`codec`] turns values into bytes;
+//! * a [`ticket::TicketBody`] is immutable; later releases may append [`fields`] to it;
+//! * a [`delta::Entry`] holds the mutable state of a ticket, and can be joined with another;
+//! * a [`message::PeerMessage`] is sent from one engine to another;
+//! * [`codec`] serializes values;
 //! * [`seal`] encrypts and signs a batch of messages;
-//! * [`frame`] puts the result on a stream, which travels inside mutual TLS 1.3 over QUIC (not in this
-//!   crate).
+//! * [`frame`] delimits the result on a QUIC stream with mutual TLS 1.3 (not in this crate).
 //!
-//! A link begins with a [`hello`], in which both nodes agree on a wire [`version`]. [`limits`] has every
-//! maximum.
+//! A link begins with a [`hello`], in which both nodes agree on a wire [`version`]. All size limits
+//! are in [`limits`].
 //!
-//! Nothing here reads a clock, draws random numbers, or does input or output: time, nonces and keys are
-//! arguments.
+//! This crate has no clock, random source or I/O: times, nonces and keys are passed as arguments.
 
 pub mod codec;
 pub mod delta;

@@ -1,93 +1,99 @@
-//! Every maximum of the wire, with its unit and its reason.
+//! The size limits of the wire protocol, each with its reason.
 //!
-//! Promises: a peer that keeps these limits is never refused for its size, and one that does not is refused
-//! before memory is allocated. The compiler checks how the limits depend on each other. Time limits and the
-//! sizes of queues are not here, but in the code that uses them.
+//! Input within these limits is never rejected for its size, and input beyond them is rejected
+//! before memory is allocated. The relations between the limits are asserted at compile time.
+//! Timeouts and queue sizes are defined where they are used.
 
-/// Maximum payload of one frame, bytes (4 MiB): what a receiver may have to hold for each open stream. With 3
-/// lanes and 29 peers this limits the frame buffers to 348 MiB in the worst case. In practice they need a
-/// fraction of it, because senders stop gathering at [`MAX_BATCH_BYTES`].
+/// The maximum payload of a frame, which a receiver may have to buffer for each open stream. With 3
+/// lanes and 29 peers, that is 348 MiB in the worst case. In practice it is far less, because
+/// senders end a batch at [`MAX_BATCH_BYTES`].
 pub const MAX_FRAME_BYTES: usize = 4 << 20;
 
-/// Maximum payload of a hello or its answer, bytes: a name, an address and a few numbers.
+/// The maximum payload of a hello or its response, which hold a name, an address and a few numbers.
 pub const MAX_HELLO_BYTES: usize = 4 << 10;
 
-/// Maximum payload of a gossip frame, bytes. This is the gossip library's own limit, one UDP datagram.
+/// The maximum payload of a gossip frame. This is the gossip library's own limit of one UDP
+/// datagram.
 pub const MAX_GOSSIP_BYTES: usize = 65_507;
 
-/// What an envelope adds to its payload at most, bytes: fixed header fields (71), two names with their
-/// lengths (2 x 33), authentication tag (16) and signature (64), rounded up.
+/// The maximum number of bytes that an envelope adds to its payload: fixed header fields (71), two
+/// length-prefixed names (2 x 33), authentication tag (16) and signature (64), rounded up.
 pub const MAX_ENVELOPE_OVERHEAD: usize = 256;
 
-/// Largest value that is ever decoded, bytes: what fits into an envelope. Also the most memory that one
-/// encoded length may ask for (number of elements times their size in memory).
+/// The maximum size of a decoded value, which is what fits in an envelope. It also limits the
+/// memory that one encoded length may allocate (element count times element size).
 pub const MAX_DECODE_BYTES: usize = MAX_FRAME_BYTES - MAX_ENVELOPE_OVERHEAD;
 
-/// Most bytes of entries in one message. A sender also stops gathering messages for an envelope here (512
-/// KiB). That is about 1,500 changes of sessions, far more than are needed to make batches efficient (about 8
-/// for each write). One entry of the largest size still fits above it.
+/// The maximum size of the entries in one message, and the size at which a sender ends a batch. It
+/// holds about 1,500 session deltas, while batching is already efficient at about 8 per write. An
+/// envelope still has room for one more entry of maximum size.
 pub const MAX_BATCH_BYTES: usize = 512 << 10;
 
-/// Most messages in one envelope. Small messages, such as acknowledgements, would otherwise reach the memory
-/// limit for one decoded collection before they reach [`MAX_BATCH_BYTES`].
+/// The maximum number of messages in an envelope. Without it, small messages such as
+/// acknowledgments would hit the decoder's memory limit before [`MAX_BATCH_BYTES`].
 pub const MAX_BATCH_MESSAGES: usize = 1_024;
 
-/// Most entries in one message.
+/// The maximum number of entries in one message.
 pub const MAX_BATCH_DELTAS: usize = 8_192;
 
-/// Largest encoded ticket body, bytes. A principal with a hundred long attributes fits.
+/// The maximum size of an encoded ticket body. A principal with a hundred long attributes fits.
 pub const MAX_TICKET_BODY_BYTES: usize = 64 << 10;
 
-/// Longest service URL, bytes. Browsers and proxies have lower limits.
+/// The maximum length of a service URL. Browsers and proxies have lower limits.
 pub const MAX_SERVICE_URL_BYTES: usize = 8 << 10;
 
-/// Most applications remembered per session (rule 13).
+/// The maximum number of visited services recorded per session (rule 13).
 pub const MAX_VISITED_SERVICES: usize = 200;
 
-/// Most members in a view (rule 2).
+/// The maximum number of members in a view (rule 2).
 pub const MAX_VIEW_SIZE: usize = 5;
 
-/// Longest chain of ancestors from a proxy ticket up to its session.
+/// The maximum length of the chain from a proxy ticket up to its session.
 pub const MAX_ANCESTORS: usize = 16;
 
-/// Most buckets that one message compares.
+/// The maximum number of buckets compared in one message.
 pub const MAX_COMPARE_BUCKETS: usize = 4_096;
 
-/// Most shards or buckets named in one message of a digest round.
+/// The maximum number of shards or buckets in one digest round message.
 pub const MAX_DIGEST_PARTS: usize = 256;
 
-/// Most digests of buckets in one message of a digest round: about 350 KiB.
+/// The maximum number of bucket digests in one digest round message: about 350 KiB.
 pub const MAX_DIGEST_BUCKETS: usize = 16_384;
 
-/// Most pairs of key and digest in one message of a digest round: about 540 KiB.
+/// The maximum number of key and digest pairs in one digest round message: about 540 KiB.
 pub const MAX_DIGEST_PAIRS: usize = 16_384;
 
-/// Most tickets that one message of a digest round asks about by key: 64 KiB.
+/// The maximum number of ticket keys in one digest round request: 64 KiB.
 pub const MAX_DIGEST_KEYS: usize = 4_096;
 
-/// Most counters of failed sign-ins in one message: about 70 KiB.
+/// The maximum number of login failure counters in one message: about 70 KiB.
 pub const MAX_FAILURE_COUNTERS: usize = 1_024;
 
-/// Most nodes of a cluster (rule 26).
+/// The maximum number of nodes in a cluster (rule 26).
 pub const MAX_NODES: usize = 30;
 
-/// Most names that a node knows: those of all nodes, and as many that were replaced within a day.
+/// The maximum number of known node names. It allows for all nodes, plus as many that were replaced
+/// within a day.
 pub const MAX_MEMBERS: usize = 64;
 
-/// Longest advertised address, bytes: a DNS name (253), a colon, a port (5), rounded up.
+/// The maximum length of an advertised address: a DNS name (253), a colon and a port (5), rounded
+/// up.
 pub const MAX_ADDRESS_BYTES: usize = 260;
 
-/// Most keys in a ring. With a change every three days, this covers sessions that are remembered for 90 days.
+/// The maximum number of keys in a ring. With a rotation every three days, this covers remember-me
+/// sessions of 90 days.
 pub const MAX_RING_KEYS: usize = 32;
 
-/// Largest sealed value (cookie, sign-in form), bytes before base64 (16 KiB): the longest service URL and
-/// what belongs to it.
+/// The maximum size of a sealed cookie or login form before base64. It has room for the longest
+/// service URL and related data.
 pub const MAX_SEALED_VALUE_BYTES: usize = 16 << 10;
 
-/// Longest key-ring file, bytes: three lines of less than 120 bytes and room for comments.
+/// The maximum size of a key ring file. Each key takes a line of less than 120 bytes, and the rest
+/// is room for comments.
 pub const MAX_KEY_FILE_BYTES: usize = 16 << 10;
 
-/// Largest entry, bytes: its body, and the most applications with the longest URLs.
+/// The maximum size of an entry: the largest body, and a full list of services with the longest
+/// URLs.
 pub const MAX_ENTRY_BYTES: usize =
     MAX_TICKET_BODY_BYTES + MAX_VISITED_SERVICES * (MAX_SERVICE_URL_BYTES + 256);
 
@@ -130,12 +136,11 @@ const _: () = assert!(
 const _: () = assert!(2 * MAX_NODES <= MAX_MEMBERS);
 const _: () = assert!(MAX_HELLO_BYTES < MAX_FRAME_BYTES && MAX_GOSSIP_BYTES < MAX_FRAME_BYTES);
 
-/// Latest time that is accepted, milliseconds since the Unix epoch: the year 2527. The sum of two such times
-/// never overflows.
+/// The latest accepted time, which is in the year 2527. The sum of two such times cannot overflow.
 pub const MAX_WALL_MS: u64 = 1 << 44;
 
-/// Highest sequence of a stream.
+/// The highest sequence number of a stream.
 pub const MAX_SEQUENCE: u64 = 1 << 62;
 
-/// Highest round of a fallback ballot. The time limit of a claim allows a few dozen.
+/// The highest round of a fallback ballot. A claim times out after a few dozen.
 pub const MAX_BALLOT_ROUND: u32 = 1 << 20;

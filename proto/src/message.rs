@@ -1,8 +1,8 @@
-//! What the engine of one node says to that of another.
+//! The messages that engines exchange.
 //!
-//! Many messages travel in one sealed envelope. The envelope names the sender and its incarnation, so no
-//! message repeats them. `rpc` connects an answer with its question. An answer to a question that nobody
-//! waits for any more is ignored.
+//! Many messages share one sealed envelope, which names the sender and its incarnation. The `rpc`
+//! field matches a response to its request. Responses to requests that are no longer pending are
+//! ignored.
 
 use std::sync::Arc;
 
@@ -14,64 +14,65 @@ use crate::limits;
 use crate::rounds::{DigestQuery, DigestResponse, ReplicationPosition};
 use crate::ticket::{TicketKey, TicketKind};
 
-/// The phase of a node's life.
+/// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub enum Phase {
-    /// It fills itself, and has nothing yet.
+    /// Bootstrapping, with no data yet.
     Empty,
-    /// It fills itself, and has something.
+    /// Bootstrapping, with some data.
     Bootstrapping,
-    /// It serves requests.
+    /// Serving requests.
     Ready,
-    /// It finishes its open work and takes no new sign-ins.
+    /// Finishing open requests, and accepting no new logins.
     Draining,
 }
 
 /// Why a member does not vote on a ticket or store it (rule 5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub enum VoteRefusal {
-    /// The view does not contain this member with its present incarnation.
+    /// The view does not contain this member's current incarnation.
     NotInView,
-    /// The ticket ended more than the tolerance ago, by its clock.
+    /// By the member's clock, the ticket expired more than the tolerance ago.
     Expired,
     /// The ticket or one of its ancestors is destroyed.
     Destroyed,
-    /// It does not have the body, and the message did not bring it.
+    /// The member does not have the body, and the message did not include it.
     UnknownBody,
     /// The issuer has already promised a fallback ballot (rule 6).
     Preempted,
-    /// It takes no new tickets: draining, full or fenced.
+    /// The member accepts no new tickets, because it is draining, full or fenced.
     Unwilling,
 }
 
-/// A member's answer to a question about a ticket.
+/// A member's response to a consensus request.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum Vote {
-    /// Answer to `Open`: the issuer's only value for ballot 0, and whether the issuer accepted it itself.
+    /// Response to `Open`: the issuer's only value for ballot 0, and whether the issuer itself
+    /// accepted it.
     Value {
         /// The value of ballot 0.
         claim: ClaimId,
         /// Whether the issuer has accepted it.
         accepted: bool,
     },
-    /// Answer to `Prepare`: promises this ballot, and reports what it accepted at the highest ballot so far.
-    /// The ballot tells this answer from those to earlier attempts.
+    /// Response to `Prepare`: promises this ballot, and reports the claim accepted at the highest
+    /// ballot so far. The ballot distinguishes this response from those to earlier attempts.
     Promise(Ballot, Option<(Ballot, ClaimId)>),
-    /// Answer to `Accept`: accepted at this ballot.
+    /// Response to `Accept`: accepted at this ballot.
     Accepted(Ballot),
     /// A higher ballot is promised.
     Outbid(Ballot),
-    /// The ticket is decided, and the member says nothing else about it any more. With the time since it
-    /// learned of the decision, in milliseconds.
+    /// The ticket is decided, and the member gives no other response from now on. The number is the
+    /// time in milliseconds since it received the decision.
     Decided(ClaimId, u64),
     /// The member does not vote.
     Refused(VoteRefusal),
 }
 
-/// A question to a member of the view (rule 6).
+/// A consensus request to a member of the view (rule 6).
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum VoteRequest {
-    /// To the issuer: take this claim for ballot 0.
+    /// Asks the issuer to propose this claim in ballot 0.
     Open(ClaimId),
     /// Promise this ballot.
     Prepare(Ballot),
@@ -82,7 +83,7 @@ pub enum VoteRequest {
 /// Keys and state digests of one bucket: shard, bucket, pairs.
 pub type BucketPairs = (u8, u32, Vec<(TicketKey, u128)>);
 
-/// One level of a comparison, as nodes of wire version 2 ask it (rule 19).
+/// One level of an anti-entropy comparison in wire version 2 (rule 19).
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum DigestComparison {
     /// The digest of each of the 256 shards, counted from this bucket on.
@@ -93,45 +94,44 @@ pub enum DigestComparison {
     Entries(Vec<BucketPairs>),
 }
 
-/// What one engine says to another.
+/// A message from one engine to another.
 #[derive(Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum PeerMessage {
-    /// Heartbeat of a link. Measures the round trip and the difference of the clocks, and tells the phase.
+    /// A heartbeat. It measures round-trip time and clock offset, and carries the sender's phase.
     Ping {
-        /// The sender's monotonic clock, microseconds; comes back in the answer. It rises with each
-        /// heartbeat, so that the receiver knows which of two phases is the later one.
+        /// The sender's monotonic clock in microseconds, echoed in the response. It increases with
+        /// each heartbeat, so the receiver can also order phases by it.
         sent: u64,
         /// The sender's phase.
         phase: Phase,
     },
-    /// Answer to `Ping`.
+    /// Response to `Ping`.
     Pong {
-        /// The same number as in the heartbeat.
+        /// Echoed from the `Ping`.
         sent: u64,
-        /// The answering node's clock, milliseconds.
+        /// The responder's clock, in milliseconds.
         wall: WallMs,
-        /// The answering node's phase. Answers can overtake each other, so only a node that fills itself uses
-        /// it.
+        /// The responder's phase. Responses can be reordered, so only a bootstrapping node uses it.
         phase: Phase,
     },
-    /// From receiver to origin: send me your stream from after `have` (rule 18).
+    /// Asks the origin for its stream, starting after `have` (rule 18).
     Subscribe {
-        /// Connects the answer with this question.
+        /// The request id.
         nonce: u64,
         /// Highest sequence that the receiver has applied of this incarnation; 0 for none.
         have: u64,
     },
-    /// From origin to receiver: the stream goes on at `next`. Changes between `have` and `next` are a gap to
-    /// repair.
+    /// Response to `Subscribe`: the stream continues at `next`. Any deltas between `have` and
+    /// `next` are a gap that must be repaired.
     StreamStart {
-        /// The same number as in the question.
+        /// Echoed from the `Subscribe`.
         nonce: u64,
         /// Sequence of the next delta that will be sent.
         next: u64,
         /// Highest sequence so far.
         head: u64,
     },
-    /// Consecutive changes of the origin, starting with number `first`.
+    /// Consecutive deltas of the origin, starting at sequence `first`.
     Deltas {
         /// Sequence of the first entry.
         first: u64,
@@ -140,49 +140,49 @@ pub enum PeerMessage {
         /// The deltas.
         entries: Arc<[Entry]>,
     },
-    /// Everything up to `applied` is joined into the receiver's state.
+    /// Acknowledges that all deltas up to `applied` have been joined.
     DeltasAck {
-        /// The highest such sequence.
+        /// The highest applied sequence.
         applied: u64,
-        /// For each session that these changes destroyed, the applications that the receiver knows of it
+        /// For each session that these deltas destroyed, the visited services known to the receiver
         /// (rule 15).
         services: Vec<(TicketKey, Vec<(ServiceKey, ServiceUse)>)>,
     },
     /// Store this service or proxy ticket (rule 3).
     Store {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// The encoded body.
         body: Arc<[u8]>,
     },
-    /// Answer to `Store`.
+    /// Response to `Store`.
     Stored {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// Why the ticket is not stored; absent if it is.
         refused: Option<VoteRefusal>,
     },
-    /// A question of the consensus about a ticket. It brings the body for members that do not have it.
+    /// A consensus request about a ticket. It includes the body for members that lack it.
     Ask {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// Which ticket.
+        /// The ticket's key.
         key: TicketKey,
-        /// The encoded body, if the asking node has it.
+        /// The encoded body, if the requester has it.
         body: Option<Arc<[u8]>>,
-        /// The question.
+        /// The consensus step.
         ask: VoteRequest,
     },
-    /// Answer to `Ask`.
+    /// Response to `Ask`.
     Answer {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// The vote.
         vote: Vote,
     },
-    /// A fact (rule 9): this claim has consumed the ticket.
+    /// Announces that this claim has consumed the ticket (rule 9).
     Decided {
-        /// Which ticket.
+        /// The ticket's key.
         key: TicketKey,
         /// Its kind.
         kind: TicketKind,
@@ -191,97 +191,98 @@ pub enum PeerMessage {
         /// The claim.
         claim: ClaimId,
     },
-    /// Asks what the peer knows about this ticket.
+    /// Requests the peer's entry for a ticket.
     Find {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// Which ticket.
+        /// The ticket's key.
         key: TicketKey,
     },
-    /// Answer to `Find`.
+    /// Response to `Find`.
     Found {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// What the answering node knows; absent if it does not know the ticket.
+        /// `None` if the responder does not have the ticket.
         entry: Option<Entry>,
     },
     /// Asks for a part of a shard (rule 20), from a node that has applied everything in `vector`.
     ShardRequest {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// Number of the shard, 0 to 255.
         shard: u8,
-        /// The last key of the part before; the answer continues after it.
+        /// The last key of the previous part. The response continues after it.
         after: Option<TicketKey>,
-        /// How far the answering node must have applied each stream.
+        /// How far the responder must have applied each stream.
         vector: Vec<(Member, u64)>,
     },
-    /// Answer to `ShardRequest`.
+    /// Response to `ShardRequest`.
     ShardPart {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// The entries, sorted by key; absent if the node has not applied everything in the vector yet.
         entries: Option<Vec<Entry>>,
         /// Whether the shard has more entries after these.
         more: bool,
     },
-    /// Compares states at one level (rule 19). Only nodes of wire version 2 send it. The answer has the
-    /// digests of the answering node for the named shards or buckets.
+    /// Compares states at one level (rule 19). Only nodes of wire version 2 send it. The response
+    /// has the responder's digests for the same shards or buckets.
     CompareRequest {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// The digests of the asking node.
+        /// The requester's digests.
         digests: DigestComparison,
     },
-    /// Answer to `CompareRequest`.
+    /// Response to `CompareRequest`.
     CompareReply {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// The digests of the answering node where they differ.
+        /// The responder's digests, where they differ.
         digests: DigestComparison,
     },
     /// Asks for these entries.
     EntriesRequest {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
         /// The keys of the entries.
         keys: Vec<TicketKey>,
     },
     /// Entries that were asked for, or that the receiver lacks.
     Entries {
-        /// The number of the `EntriesRequest` that this answers; otherwise connects the `EntriesTaken` with
-        /// it.
+        /// The id of the `EntriesRequest`, if this is a response. Otherwise, a new id that
+        /// `EntriesTaken` echoes.
         rpc: u64,
         /// The entries.
         entries: Vec<Entry>,
-        /// How many of the requested keys, counted from the first, this answers. Some of their entries may be
-        /// deleted by now.
+        /// How many of the requested keys, from the start, this response covers. Some of them may
+        /// no longer have an entry.
         covered: u64,
     },
-    /// The entries that were sent are joined.
+    /// Acknowledges that the entries have been joined.
     EntriesTaken {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
     },
-    /// Tells the receiver to exit, because its incarnation was seen going backwards (rule 1).
+    /// Orders the receiver to exit, because its incarnation was seen going backward (rule 1).
     Fenced,
-    /// A step of a comparison of digests (rule 19).
+    /// One step of a digest round (rule 19).
     RoundRequest {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// Which digests are wanted.
+        /// The requested digests.
         query: DigestQuery,
     },
-    /// Answer to `RoundRequest`.
+    /// Response to `RoundRequest`.
     RoundReply {
-        /// Connects the answer with the question.
+        /// The request id.
         rpc: u64,
-        /// How far the answering node had applied all streams at that moment.
+        /// How far the responder had applied all streams at that moment.
         position: ReplicationPosition,
-        /// The digests of the answering node.
+        /// The responder's digests.
         digests: DigestResponse,
     },
-    /// Counters of failed sign-ins, the sender's own or those of others (rule 25). There is no answer.
+    /// Login failure counters, from the sender or relayed from other nodes (rule 25). There is no
+    /// response.
     Failures {
         /// The counters with the values that the sender has.
         counters: Vec<FailureCounter>,
@@ -291,11 +292,11 @@ pub enum PeerMessage {
 /// The three lanes of a link. Each message has its lane, so that claims never wait behind bulk data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub enum Lane {
-    /// Questions that a request waits for, and their answers.
+    /// Requests that an HTTP request is waiting for, and their responses.
     Fast,
-    /// The stream of changes and its acknowledgements.
+    /// The delta stream and its acknowledgments.
     Stream,
-    /// Filling and repair.
+    /// Bootstrap and repair.
     Bulk,
 }
 
@@ -306,8 +307,8 @@ impl Lane {
     /// Every lane, in wire order.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Stream, Self::Bulk];
 
-    /// How many streams carry this lane. A lost packet delays what follows on the same stream, so independent
-    /// questions use different ones.
+    /// Returns the number of QUIC streams for this lane. Independent requests use different streams
+    /// to avoid head-of-line blocking.
     pub fn stream_count(self) -> usize {
         match self {
             Self::Fast => FAST_LANE_STREAMS,
@@ -325,8 +326,8 @@ pub fn is_signed(encoded: &[u8]) -> bool {
 }
 
 impl PeerMessage {
-    /// Whether the sender signs this message in addition to the protection of the link. It does so for
-    /// everything that the receiver joins to its own tickets.
+    /// Returns whether this message is signed in addition to the link's protection. That applies to
+    /// all messages with entries that the receiver joins.
     pub fn is_signed(&self) -> bool {
         matches!(
             self,
@@ -337,7 +338,7 @@ impl PeerMessage {
         )
     }
 
-    /// The lane that this message uses.
+    /// Returns the lane that carries this message.
     pub fn lane(&self) -> Lane {
         match self {
             Self::Ping { .. }
@@ -367,7 +368,7 @@ impl PeerMessage {
         }
     }
 
-    /// Whether a decoded message keeps the limits that can be checked without other data.
+    /// Checks the limits of a decoded message.
     pub fn is_valid(&self) -> bool {
         let valid_seq = |number: &u64| *number <= limits::MAX_SEQUENCE;
         let valid_time = |time: &WallMs| *time <= limits::MAX_WALL_MS;

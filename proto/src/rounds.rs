@@ -1,9 +1,9 @@
 //! The messages of a digest round (rule 19).
 //!
-//! A round goes down from shards to expiry buckets to pairs of key and digest, and looks at single tickets a
-//! second time. The asking node says what it wants to know. The answering node sends its own digests and says
-//! how far it had applied all streams at that moment. Each level can be sent in parts, so no message exceeds
-//! its limit, however much a bucket contains.
+//! A round descends from shards to expiry buckets to pairs of key and digest, and then rechecks
+//! individual tickets. For each query, the responder sends its own digests and how far it had
+//! applied all streams at that moment. Each level can be paged, so no message exceeds its limit
+//! however large a bucket is.
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::ids::Member;
@@ -13,16 +13,16 @@ use crate::ticket::TicketKey;
 /// How far a node has applied all streams.
 #[derive(Debug, Clone, PartialEq, Eq, Default, SchemaRead, SchemaWrite)]
 pub struct ReplicationPosition {
-    /// The node itself with the head of its own stream, then every other member that it knows by a link or by
-    /// gossip or has lost within a minute, with how much of that stream it has applied. A stream with an open
-    /// gap is left out.
+    /// First the node itself, with the head of its own stream. Then the applied sequence for every
+    /// other member that it knows by link or gossip, or lost within the last minute. Streams with
+    /// an open gap are omitted.
     pub vector: Vec<(Member, u64)>,
-    /// For how many milliseconds nothing has happened that explains a difference.
+    /// The time since the last event that could explain a difference.
     pub quiet_ms: u64,
 }
 
 impl ReplicationPosition {
-    /// How far this member's stream is applied; `None` if it is not in the list.
+    /// Returns the applied sequence of a member's stream, if it is listed.
     pub fn applied(&self, member: &Member) -> Option<u64> {
         let entry = self.vector.iter().find(|(other, _)| other == member)?;
         Some(entry.1)
@@ -36,43 +36,43 @@ impl ReplicationPosition {
     }
 }
 
-/// The buckets of a shard, from a first one on.
+/// Selects the buckets of a shard, starting at `bucket`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct ShardCursor {
-    /// Which shard.
+    /// The shard number.
     pub shard: u8,
     /// The first bucket.
     pub bucket: u32,
 }
 
-/// The tickets of a bucket, from a first one on.
+/// Selects the tickets of a bucket, starting after a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct BucketCursor {
-    /// Which shard.
+    /// The shard number.
     pub shard: u8,
-    /// Which bucket.
+    /// The expiry bucket.
     pub bucket: u32,
-    /// The last key of the part before; the answer continues after it.
+    /// The last key of the previous page.
     pub after: Option<TicketKey>,
 }
 
-/// Which digests are wanted.
+/// The digests that a round requests.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum DigestQuery {
-    /// Those of all 256 shards, counted from this bucket on.
+    /// One for each of the 256 shards, covering the buckets from this one on.
     Shards(u32),
-    /// Those of the buckets of these shards.
+    /// One for each bucket of these shards.
     Buckets(Vec<ShardCursor>),
-    /// Those of the tickets in these buckets.
+    /// One for each ticket in these buckets.
     Pairs(Vec<BucketCursor>),
-    /// Those of these tickets.
+    /// One for each of these tickets.
     States(Vec<TicketKey>),
 }
 
 /// Digests of buckets, sorted by bucket.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct BucketDigests {
-    /// Where they belong.
+    /// The start of this page.
     pub cursor: ShardCursor,
     /// The digests.
     pub digests: Vec<(u32, u128)>,
@@ -83,7 +83,7 @@ pub struct BucketDigests {
 /// Digests of tickets, sorted by key.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct TicketDigests {
-    /// Where they belong.
+    /// The start of this page.
     pub cursor: BucketCursor,
     /// The digests.
     pub digests: Vec<(TicketKey, u128)>,
@@ -91,18 +91,18 @@ pub struct TicketDigests {
     pub more: bool,
 }
 
-/// The digests of the answering node. They may be incomplete; the asking node then asks for the rest.
+/// The responder's digests. If they are incomplete, the requester asks for the rest.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum DigestResponse {
-    /// The first bucket that was counted, which is not below the requested one, and the digests of the 256
+    /// The first bucket covered, which is not below the requested one, and the digests of the 256
     /// shards.
     Shards(u32, Vec<u128>),
     /// For some of the requested shards.
     Buckets(Vec<BucketDigests>),
     /// For some of the requested buckets.
     Pairs(Vec<TicketDigests>),
-    /// For the requested tickets, in that order. 0 if the node does not have the ticket, or if it ends so
-    /// soon that two clocks may disagree about it.
+    /// For the requested tickets, in order. A digest is 0 if the node does not have the ticket, or
+    /// if it expires so soon that two clocks may disagree.
     States(Vec<u128>),
 }
 

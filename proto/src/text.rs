@@ -1,13 +1,13 @@
-//! Checks of short texts that every request makes.
+//! Vectorized helpers for short strings on the request path.
 
-/// Whether every byte passes a test. Unlike [`Iterator::all`] it does not stop early, so the compiler can test many bytes
-/// with one instruction.
+/// Returns whether every byte passes `test`. Unlike [`Iterator::all`] it does not stop early, so
+/// the compiler can vectorize it.
 #[inline]
 pub fn all_bytes(text: &str, test: impl Fn(u8) -> bool) -> bool {
     text.bytes().fold(true, |all, byte| all & test(byte))
 }
 
-/// The parts between separators, as from [`slice::split`], which tests one byte at a time.
+/// A faster equivalent of [`slice::split`], which tests one byte at a time.
 pub fn split_bytes(bytes: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut start = 0;
     let ends = memchr::memchr_iter(separator, bytes).chain([bytes.len()]);

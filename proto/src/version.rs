@@ -1,9 +1,9 @@
-//! Which versions of the wire a node speaks, and how two nodes agree on one.
+//! Wire versions and their negotiation.
 //!
-//! Promises: two successive minor releases always have a version in common. An operator can keep a cluster at
-//! an older version (`cluster.wire_max`) until every node is upgraded. The layout of frames and hellos never
-//! changes ([`crate::frame`], [`crate::hello`]). Everything inside an envelope has exactly the layout of the
-//! version that its header names.
+//! Two successive minor releases always have a version in common. An operator can keep a cluster at
+//! an older version (`cluster.wire_max`) until every node is upgraded. The layout of frames and
+//! hellos never changes ([`crate::frame`], [`crate::hello`]). Everything inside an envelope has the
+//! layout of the version in its header.
 
 use std::fmt;
 
@@ -22,25 +22,25 @@ pub enum WireVersion {
     V3 = 3,
 }
 
-/// Oldest version this build speaks.
+/// The oldest version that this build supports.
 pub const MIN_SUPPORTED: WireVersion = WireVersion::V2;
-/// Newest version that this build speaks. It uses this one when it can choose.
+/// The newest version that this build supports, which it prefers.
 pub const CURRENT: WireVersion = WireVersion::V3;
 
 impl WireVersion {
-    /// The number on the wire.
+    /// Returns the number used on the wire.
     #[must_use]
     pub fn number(self) -> u16 {
         self as u16
     }
 
-    /// Whether two nodes share one connection, instead of one for each direction.
+    /// Returns whether two nodes share one connection, instead of one for each direction.
     #[must_use]
     pub fn has_one_connection(self) -> bool {
         self >= Self::V3
     }
 
-    /// The version with this number, if this build speaks it.
+    /// Returns the version with this number, if this build supports it.
     #[must_use]
     pub fn from_number(number: u16) -> Option<Self> {
         match number {
@@ -57,24 +57,24 @@ impl fmt::Display for WireVersion {
     }
 }
 
-/// A range of version numbers, as a hello names it. It may contain versions that this build does not know.
+/// The range of versions offered in a hello. It may include versions that this build does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite)]
 pub struct VersionRange {
-    /// Oldest number spoken.
+    /// The oldest supported version.
     pub min: u16,
-    /// Newest number spoken.
+    /// The newest supported version.
     pub max: u16,
 }
 
 impl VersionRange {
-    /// Everything this build speaks.
+    /// All versions that this build supports.
     pub const SUPPORTED: Self = Self {
         min: MIN_SUPPORTED as u16,
         max: CURRENT as u16,
     };
 
-    /// What this build speaks, up to `cap` (`cluster.wire_max`); `None` means no limit. A limit below the
-    /// oldest version counts as the oldest version.
+    /// Returns the supported range, limited to `cap` (`cluster.wire_max`). A cap below the oldest
+    /// supported version is raised to it.
     #[must_use]
     pub fn capped(cap: Option<u16>) -> Self {
         let full = Self::SUPPORTED;
@@ -85,13 +85,14 @@ impl VersionRange {
         }
     }
 
-    /// The newest version in this range that this build knows.
+    /// Returns the newest version in this range that this build supports.
     #[must_use]
     pub fn newest(self) -> WireVersion {
         self.negotiate(Self::SUPPORTED).unwrap_or(MIN_SUPPORTED)
     }
 
-    /// The newest version that is in both ranges and that this build knows. Both nodes get the same result.
+    /// Returns the newest common version, if this build supports it. Both nodes get the same
+    /// result.
     #[must_use]
     pub fn negotiate(self, other: Self) -> Option<WireVersion> {
         let newest = self.max.min(other.max);

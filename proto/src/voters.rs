@@ -11,12 +11,12 @@ use crate::limits::MAX_VIEW_SIZE;
 pub struct VoterSet(Vec<NodeName>);
 
 impl VoterSet {
-    /// Whether the voters that meet a condition are a majority.
+    /// Returns whether a majority of the voters meet `condition`.
     pub fn has_majority(&self, condition: impl Fn(&NodeName) -> bool) -> bool {
         2 * self.0.iter().filter(|name| condition(name)).count() > self.0.len()
     }
 
-    /// The voters that meet a condition.
+    /// Returns the voters that meet `condition`.
     #[must_use]
     pub fn select(&self, condition: impl Fn(&NodeName) -> bool) -> Self {
         self.0
@@ -26,7 +26,7 @@ impl VoterSet {
             .collect()
     }
 
-    /// The digest that nodes of every release announce.
+    /// Returns the digest that nodes announce, which is the same in every release.
     pub fn digest(&self) -> u64 {
         let mut hasher = blake3::Hasher::new();
         for name in &self.0 {
@@ -37,7 +37,7 @@ impl VoterSet {
         u64::from_le_bytes(digest)
     }
 
-    /// Whether this set, which may come from the wire, can be the voters of a cluster.
+    /// Checks the size, order and names of a set, which may come from the wire.
     pub fn is_valid(&self) -> bool {
         (1..=MAX_VIEW_SIZE).contains(&self.0.len())
             && self.0.is_sorted_by(|a, b| a < b)
@@ -78,23 +78,26 @@ impl std::fmt::Display for VoterSet {
 /// The voters of one epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct VoterList {
-    /// How often a list was forced. A forced list supersedes whatever the lost majority decided.
+    /// The number of forced recoveries. A forced list supersedes anything that the lost majority
+    /// decided.
     pub recoveries: u64,
     /// 0 for the first list of a cluster.
     pub epoch: u64,
     /// The voters.
     pub names: VoterSet,
-    /// The processes that were running when the list was proposed. They cannot have forgotten anything of this epoch.
+    /// The processes that were running when the list was proposed, and so cannot have lost any
+    /// votes of this epoch.
     pub witnesses: Vec<Member>,
 }
 
 impl VoterList {
-    /// Identifies and orders lists. Two first lists meet when a single node joins a cluster, and the longer one wins.
+    /// Returns a key that identifies and orders lists. Two initial lists meet when a standalone
+    /// node joins a cluster, and the longer one wins.
     pub fn rank(&self) -> (u64, u64, usize, &VoterSet) {
         (self.recoveries, self.epoch, self.names.len(), &self.names)
     }
 
-    /// The rank as text.
+    /// Formats the rank as text.
     pub fn id(&self) -> String {
         format!(
             "{}.{}.{:x}",
@@ -105,17 +108,18 @@ impl VoterList {
     }
 }
 
-/// Whether a node's record has all promises that its name ever made.
+/// Whether a node's record contains every promise ever made under its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum VoterHistory {
     /// The state folder was empty, and an earlier one may have been lost.
     #[default]
     Unknown,
-    /// It has. This includes the folder of a release before 0.3, which made no promises.
+    /// The record is complete. This includes the state of a release before 0.3, which made no
+    /// promises.
     Complete,
 }
 
-/// What each node stores.
+/// The voter state that each node persists.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct VoterRecord {
     /// The latest list that the node knows.
@@ -129,19 +133,20 @@ pub struct VoterRecord {
 }
 
 impl VoterRecord {
-    /// Whether this is the complete record of a node with that list.
+    /// Returns whether this record is complete and belongs to `list`.
     pub fn is_acceptor_of(&self, list: &VoterList) -> bool {
         self.history == VoterHistory::Complete
             && self.list.as_ref().map(VoterList::rank) == Some(list.rank())
     }
 }
 
-/// What the voters of one epoch hand over to those of the next.
+/// The used one-time codes and values that the voters of one epoch hand over to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct UsedCodes {
-    /// The lists are complete for later time steps than this.
+    /// The lists are complete for all time steps after this one.
     pub horizon: u64,
-    /// The latest step of a code, and the latest expiry of a value, whose votes were deleted.
+    /// The latest time step of a code, and the latest expiry of a value, whose votes have been
+    /// deleted.
     pub deleted: (u64, WallMs),
     /// Credential and time step.
     pub codes: Vec<(u128, u64)>,
@@ -154,14 +159,14 @@ pub struct UsedCodes {
 pub struct VoterRequest {
     /// The sender's list, which the receiver adopts if it is later than its own.
     pub list: Option<VoterList>,
-    /// What the receiver is to do.
+    /// The requested step.
     pub step: VoterStep,
 }
 
-/// The rounds of a change, in order.
+/// The steps of a voter change, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum VoterStep {
-    /// Only reply.
+    /// Only requests the receiver's state.
     #[default]
     Poll,
     /// Phase 1 of Paxos.
@@ -174,19 +179,19 @@ pub enum VoterStep {
         next: VoterList,
         /// A majority of the old voters, whose MFA records the receiver copies before it replies.
         sources: VoterSet,
-        /// What they have reported.
+        /// The used codes that they reported.
         used: UsedCodes,
     },
 }
 
-/// How far a process can take part in a change.
+/// The role that a process can take in a voter change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum VoterPhase {
     /// It cannot become a voter yet.
     Starting,
     /// It can propose a change, and become a voter.
     Ready,
-    /// Its target is ignored.
+    /// Its configured target list is ignored.
     Draining,
 }
 

@@ -1,12 +1,13 @@
-//! XChaCha20-Poly1305 with keys of the ring. HChaCha20 makes a key from key and nonce, and aws-lc does the
-//! rest.
+//! XChaCha20-Poly1305 with keys from the ring. HChaCha20 derives a subkey from key and nonce, and
+//! aws-lc does the rest.
 //!
-//! The caller gives 24 random bytes as a nonce, new for every call. With 192 bits, the probability of a
-//! collision among 2^64 messages with one key is below 2^-64. So no counter has to survive a restart, and
-//! nodes need not agree on one. Never compute a nonce from the message or a clock.
+//! The caller supplies 24 fresh random bytes as the nonce of each call. With 192 bits, the
+//! probability of a collision among 2^64 messages with one key is below 2^-64. No counter therefore
+//! has to survive a restart or be shared between nodes. Never derive a nonce from the message or a
+//! clock.
 //!
-//! Promises: opening returns for every input. What was sealed for one purpose or context opens for no other.
-//! The plaintext of a value is erased when it is dropped.
+//! Opening never panics. A value sealed for one purpose and context cannot be opened for another.
+//! Its plaintext is zeroized on drop.
 
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use chacha20::{R20, hchacha};
@@ -17,9 +18,9 @@ use crate::limits::MAX_SEALED_VALUE_BYTES;
 use crate::seal::base64url;
 use crate::seal::keyring::{KeyId, KeyPurpose, KeyRing};
 
-/// Bytes of a nonce.
+/// The length of a nonce.
 pub const NONCE_BYTES: usize = 24;
-/// Bytes of an authentication tag.
+/// The length of an authentication tag.
 pub const TAG_BYTES: usize = 16;
 
 /// 24 random bytes, new for each message.
@@ -59,8 +60,9 @@ pub fn open_in_place(
     })
 }
 
-/// The cipher and the nonce for one message (draft-irtf-cfrg-xchacha-03, section 2.3). The key is made with
-/// the first 16 bytes of the nonce; the cipher's nonce is four zeros and the other 8 bytes.
+/// Returns the cipher and nonce for one message (draft-irtf-cfrg-xchacha-03, section 2.3). The
+/// subkey is derived from the first 16 bytes of the nonce. The inner nonce is four zeros and the
+/// remaining 8 bytes.
 fn cipher(key: &[u8; 32], nonce: &Nonce) -> Option<(LessSafeKey, aws_lc_rs::aead::Nonce)> {
     let (first, last) = nonce.split_first_chunk::<16>()?;
     let subkey: Zeroizing<[u8; 32]> =
@@ -81,20 +83,21 @@ pub struct SealedValue {
     sealed: Vec<u8>,
 }
 
-/// A sealed value, opened.
+/// The result of opening a sealed value.
 pub struct OpenedValue {
-    /// What was sealed.
+    /// The decrypted content.
     pub plaintext: Zeroizing<Vec<u8>>,
     /// The key that sealed it. Seal the value again if this is not the current key.
     pub key: KeyId,
 }
 
 impl SealedValue {
-    /// Seals with the current key. `context` is what the value belongs to. It is not stored in the value, and
-    /// opening needs the same one.
+    /// Seals with the current key. `context` is authenticated but not stored, so opening needs the
+    /// same one.
     ///
     /// # Errors
-    /// [`SealError::TooLarge`] when the value would exceed the limit.
+    ///
+    /// Returns [`SealError::TooLarge`] if the plaintext exceeds the limit.
     pub fn seal(
         ring: &KeyRing,
         purpose: KeyPurpose,
@@ -121,16 +124,18 @@ impl SealedValue {
         })
     }
 
-    /// The key that sealed the value.
+    /// Returns the id of the key that sealed the value.
     #[must_use]
     pub fn key(&self) -> KeyId {
         self.key
     }
 
-    /// Opens with the key that the value names.
+    /// Decrypts the value with the key that it names.
     ///
     /// # Errors
-    /// [`SealedValueError`]. Treat the value as absent.
+    ///
+    /// Fails if the key is unknown or authentication fails. Callers should treat the value as
+    /// absent.
     pub fn open(
         &self,
         ring: &KeyRing,
@@ -159,7 +164,7 @@ impl SealedValue {
         })
     }
 
-    /// The bytes: key id (4, big-endian), nonce, ciphertext, tag.
+    /// Serializes as key id (4 bytes, big-endian), nonce, ciphertext and tag.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(4 + NONCE_BYTES + self.sealed.len());
@@ -191,7 +196,7 @@ impl SealedValue {
         })
     }
 
-    /// The value as base64url text, for a cookie or a form field.
+    /// Encodes the value as base64url, for a cookie or a form field.
     #[must_use]
     pub fn to_text(&self) -> String {
         base64url::encode(&self.to_bytes())
@@ -209,11 +214,10 @@ impl SealedValue {
     }
 }
 
-/// Maximum length of a sealed value as text, in characters.
 const MAX_VALUE_TEXT_CHARS: usize =
     (4 + NONCE_BYTES + MAX_SEALED_VALUE_BYTES + TAG_BYTES).div_ceil(3) * 4;
 
-/// What a value is bound to: its purpose, its key and the caller's context.
+/// Binds a value to its purpose, its key id and the caller's context.
 fn associated_data(purpose: KeyPurpose, key: KeyId, context: &[u8]) -> Vec<u8> {
     let purpose = purpose.context().as_bytes();
     let mut bytes = Vec::with_capacity(purpose.len() + 5 + context.len());

@@ -1,7 +1,7 @@
 //! Base64 for URLs and cookies (RFC 4648 section 5), without padding.
 //!
-//! Promises: every byte string has exactly one text, and only that text decodes to it. The time depends on
-//! the input, so use this only for sealed values, and for key files that their owner reads.
+//! Only the canonical encoding of a byte string is accepted. The functions are not constant-time,
+//! so use them only for sealed values and for key files read by their owner.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,7 +12,7 @@ pub fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Decodes a text; `None` if it is not the one text of some bytes.
+/// Returns `None` unless `text` is canonical base64url.
 #[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()

@@ -7,13 +7,14 @@
 //! | signature 64                                            up to version 2: Ed25519 over BLAKE3 of all before it
 //! ```
 //!
-//! From version 3 on, a secret of the link is authenticated as well. So an envelope opens only on the link
-//! that it was made for, whose handshake has verified both ends. The payload stands inside the ciphertext: `0
-//! | payload`, or `1 | signature 64 | payload` if the sender signs it.
+//! Since version 3, the associated data includes a secret of the link. An envelope therefore opens
+//! only on the link that it was made for, whose handshake has authenticated both ends. The
+//! plaintext is then either the byte 0 and the payload, or the byte 1, a 64-byte signature and the
+//! payload.
 //!
-//! Promises: [`open_envelope`] returns for every input. It compares the header with what is known about the
-//! link, and returns only authentic bytes. It refuses an envelope with any changed, missing or added byte. It
-//! does not notice repetitions: pass the sequence of what was opened to a [`ReplayGuard`].
+//! [`open_envelope`] never panics. It checks the header against the link, and rejects an envelope
+//! with any changed, missing or added byte. It does not detect replays: pass the sequence of each
+//! opened envelope to a [`ReplayGuard`].
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -41,7 +42,7 @@ const _: () = assert!(
 /// A secret that only the two ends of a link know, from its handshake.
 pub type LinkSecret = [u8; 32];
 
-/// What the sender puts into an envelope, beside the payload.
+/// The parameters for sealing an envelope.
 #[derive(Clone, Copy, Debug)]
 pub struct OutgoingEnvelope<'a> {
     /// Layout of the payload, as agreed in the hello.
@@ -52,11 +53,11 @@ pub struct OutgoingEnvelope<'a> {
     pub sender: &'a NodeName,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The node it is for.
+    /// The receiver's node name.
     pub receiver: &'a NodeName,
     /// The lane that it travels on.
     pub lane: Lane,
-    /// Rises with every envelope of this incarnation to this receiver on this lane.
+    /// Increases with every envelope from this incarnation to this receiver on this lane.
     pub sequence: u64,
     /// 24 random bytes, new for each envelope.
     pub nonce: Nonce,
@@ -66,7 +67,7 @@ pub struct OutgoingEnvelope<'a> {
     pub signed: bool,
 }
 
-/// What the receiver knows about the link that an envelope came from.
+/// The header values that an envelope must have, given the link that it arrived on.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpectedHeader<'a> {
     /// Our cluster.
@@ -116,10 +117,11 @@ impl fmt::Debug for Plaintext {
     }
 }
 
-/// Encrypts a payload, and signs it if `outgoing` says so.
+/// Encrypts a payload, and signs it if requested.
 ///
 /// # Errors
-/// [`SealError`] if the payload or a name is too long. Split the batch, or correct the name.
+///
+/// Fails if the payload or a node name is too long.
 pub fn seal_envelope(
     ring: &KeyRing,
     signer: &NodeSigner,
@@ -129,10 +131,11 @@ pub fn seal_envelope(
     seal_pieces(ring, signer, outgoing, &[payload])
 }
 
-/// Like [`seal_envelope`], for a payload in several pieces. Copies each byte once.
+/// Like [`seal_envelope`], for a payload in several pieces. Each byte is copied once.
 ///
 /// # Errors
-/// Those of [`seal_envelope`].
+///
+/// See [`seal_envelope`].
 pub fn seal_pieces(
     ring: &KeyRing,
     signer: &NodeSigner,
@@ -188,10 +191,11 @@ pub fn seal_pieces(
     Ok(bytes)
 }
 
-/// Checks, decrypts and verifies, and stops at the first failure. Decrypts the payload in place.
+/// Checks the header, decrypts the payload in place, and verifies any signature.
 ///
 /// # Errors
-/// [`OpenError`]. Count its `reason` and drop the envelope.
+///
+/// Returns the first failure. The caller should count its `reason` and drop the envelope.
 pub fn open_envelope(
     mut bytes: Vec<u8>,
     ring: &KeyRing,
@@ -237,12 +241,11 @@ pub fn open_envelope(
     })
 }
 
-/// What the cipher authenticates beside the payload.
 fn associated_data(header: &[u8], link: Option<&LinkSecret>) -> Vec<u8> {
     [header, link.map_or(&[], |link| link)].concat()
 }
 
-/// The digest that a sender signs for a payload. It is the same for every receiver.
+/// Returns the digest that the sender signs, which is the same for every receiver.
 fn payload_digest(cluster: &[u8; 16], incarnation: &[u8; 16], pieces: &[&[u8]]) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     hasher.update(cluster).update(incarnation);
@@ -252,7 +255,7 @@ fn payload_digest(cluster: &[u8; 16], incarnation: &[u8; 16], pieces: &[&[u8]]) 
     *hasher.finalize().as_bytes()
 }
 
-/// Compares the header with what is expected, and verifies the signature at the end if there is one.
+/// Checks the header against `expected`, and verifies the trailing signature if there is one.
 fn verify_header<'a>(
     bytes: &'a [u8],
     ring: &KeyRing,
@@ -361,10 +364,10 @@ fn digest(bytes: &[u8]) -> [u8; 32] {
     *blake3::hash(bytes).as_bytes()
 }
 
-/// Refuses what was seen before. There is one for each incarnation of a peer, with a counter for each lane.
+/// Detects replayed envelopes. Each peer incarnation has one guard, with a counter per lane.
 ///
-/// The fast lane has one counter for each of its [`FAST_LANE_STREAMS`] streams, because the streams overtake each
-/// other. The sequence modulo that number tells the stream.
+/// The fast lane has a counter for each of its [`FAST_LANE_STREAMS`] streams, because they are not
+/// ordered relative to each other. The stream is the sequence modulo that number.
 #[derive(Clone, Debug, Default)]
 pub struct ReplayGuard {
     last: [[u64; FAST_LANE_STREAMS]; Lane::ALL.len()],
@@ -542,12 +545,12 @@ mod tests {
                 ..expected()
             };
             assert_eq!(open(&sealed(1), &other_link).unwrap_err(), OpenError::Aead);
-            // A peer with the link and the key ring is believed, but not for what another node would have had
-            // to sign.
+            // The link secret and the key ring suffice for unsigned payloads, but cannot forge a
+            // signed one.
             let forged = open_envelope(sealed(2), &ring(1, 1), &key, &expected());
             assert_eq!(forged.err(), signed.then_some(OpenError::Signature));
         }
-        // Envelopes of one version are refused as the other.
+        // Changing the version number invalidates an envelope.
         for (from, to) in [(WireVersion::V2, 3), (WireVersion::V3, 2)] {
             let outgoing = OutgoingEnvelope {
                 version: from,

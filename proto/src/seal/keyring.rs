@@ -1,15 +1,14 @@
 //! The cluster's keys, each with a public id, a role, and a derived key for each purpose.
 //!
-//! Everything is sealed with `current`, and opened with any key of the ring. So a running cluster can change its
-//! key in three steps: install the new one everywhere as `next`; promote it (`next` becomes `current`, `current`
-//! becomes `previous`, and `previous` one of the older keys); remove a key when nothing that it sealed is in use
-//! any more. A key file has at most the three keys with a role of their own.
+//! Everything is sealed with `current`, and can be opened with any key in the ring. A running
+//! cluster rotates in three steps. First the new key is installed everywhere as `next`. Then it is
+//! promoted: `next` becomes `current`, `current` becomes `previous`, and `previous` becomes an old
+//! key. Finally, a key is removed once nothing that it sealed is in use. A key file holds only
+//! `previous`, `current` and `next`.
 //!
-//! Promises: the secret of a key is never used itself, but only keys that BLAKE3 derives from it for one
-//! purpose each. Secrets are erased when dropped, and no `Debug` output shows one. Parsing a ring returns for
-//! every input, and its errors never quote a line.
-//!
-//! Files, their permissions and the generation of keys are not here.
+//! A key's secret is never used directly; BLAKE3 derives a subkey for each purpose. Secrets are
+//! zeroized on drop and never appear in `Debug` output. Parsing never panics, and its errors never
+//! quote a line. Key generation and file I/O are left to the caller.
 
 use std::fmt;
 
@@ -36,7 +35,7 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// What a derived key is used for. A key for one purpose opens nothing that was made for another.
+/// What a derived key is used for. The keys of different purposes are independent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum KeyPurpose {
     /// Envelopes between nodes.
@@ -49,23 +48,23 @@ pub enum KeyPurpose {
     Derive,
     /// The ticket-granting cookie.
     Cookie,
-    /// The state of a sign-in form.
+    /// The state of a login form.
     LoginFlow,
-    /// Names of sessions for operators.
+    /// Session handles in administration tools.
     SessionHandle,
     /// The four-character node tags in ticket ids.
     NodeTag,
     /// QUIC stateless reset and connection id keys.
     ResetKey,
-    /// Digests of user names in counters of failed sign-ins.
+    /// Digests of user names in login failure counters.
     FailedName,
     /// The hashing cost for names that are not in the users file.
     UnknownName,
-    /// What nodes tell each other of the keys themselves.
+    /// Cluster keys in transit between nodes.
     KeyExchange,
     /// Sessions on disk while all nodes are stopped.
     Snapshot,
-    /// Secrets among the documents of the cluster, and the keys that seal them.
+    /// Secrets in cluster documents, and the data keys that seal them.
     Document,
     /// Codes and tokens of OpenID Connect.
     Token,
@@ -91,7 +90,7 @@ impl KeyPurpose {
         Self::Token,
     ];
 
-    /// The context for deriving this key. No other program uses it, and it never changes.
+    /// Returns the BLAKE3 derivation context, which is globally unique and must never change.
     #[must_use]
     pub fn context(self) -> &'static str {
         match self {
@@ -117,18 +116,18 @@ impl KeyPurpose {
 /// The role of a key in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum KeyRole {
-    /// Opens what was sealed before an earlier change of keys. Key files have none.
+    /// Opens what was sealed before an earlier rotation. Key files have no such keys.
     Old,
-    /// Opens what was sealed before the last change of keys.
+    /// Opens what was sealed before the last rotation.
     Previous,
     /// Seals everything new.
     Current,
-    /// Installed on all nodes before the next change. Opens, but does not seal.
+    /// Installed on all nodes ahead of the next rotation. Opens, but does not seal.
     Next,
 }
 
 impl KeyRole {
-    /// The word for this role in key files, metrics and lists.
+    /// Returns the name used in key files, metrics and listings.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -155,7 +154,7 @@ pub struct ClusterKey {
 }
 
 impl ClusterKey {
-    /// A key from new random bytes. `created` is in milliseconds since the Unix epoch.
+    /// Creates a key from fresh random bytes. `created` is in milliseconds since the Unix epoch.
     #[must_use]
     pub fn new(id: KeyId, secret: Zeroizing<[u8; 32]>, created: u64) -> Self {
         Self {
@@ -165,25 +164,25 @@ impl ClusterKey {
         }
     }
 
-    /// The public id.
+    /// Returns the public id.
     #[must_use]
     pub fn id(&self) -> KeyId {
         self.id
     }
 
-    /// The secret, for storing it or telling it to another node.
+    /// Returns the secret, for storing it or sending it to another node.
     #[must_use]
     pub fn secret(&self) -> &[u8; 32] {
         &self.secret
     }
 
-    /// When it was made, milliseconds since the Unix epoch.
+    /// Returns the creation time in milliseconds since the Unix epoch.
     #[must_use]
     pub fn created(&self) -> u64 {
         self.created
     }
 
-    /// The key as a line of a key file. The line contains the secret.
+    /// Formats the key as a line of a key file, including the secret.
     #[must_use]
     pub fn format_line(&self, role: KeyRole) -> Zeroizing<String> {
         let secret = Zeroizing::new(base64url::encode(self.secret.as_slice()));
@@ -266,25 +265,25 @@ impl KeyEntry {
         Self { key, role, subkeys }
     }
 
-    /// The public id.
+    /// Returns the public id.
     #[must_use]
     pub fn id(&self) -> KeyId {
         self.key.id
     }
 
-    /// Its place in the ring.
+    /// Returns the key's role in the ring.
     #[must_use]
     pub fn role(&self) -> KeyRole {
         self.role
     }
 
-    /// The key itself, for writing it to a file.
+    /// Returns the underlying key.
     #[must_use]
     pub fn key(&self) -> &ClusterKey {
         &self.key
     }
 
-    /// The key derived for one purpose.
+    /// Returns the key derived for `purpose`.
     #[must_use]
     pub fn subkey(&self, purpose: KeyPurpose) -> &[u8; 32] {
         &self.subkeys[purpose as usize]
@@ -303,7 +302,7 @@ impl fmt::Debug for KeyEntry {
     }
 }
 
-/// The keys of a cluster, as one node knows them. A ring never changes; a change of keys makes a new one.
+/// One node's set of cluster keys. A ring is immutable; rotation creates a new one.
 #[derive(Debug)]
 pub struct KeyRing {
     /// Current first, then previous, next and older ones where they exist.
@@ -311,10 +310,11 @@ pub struct KeyRing {
 }
 
 impl KeyRing {
-    /// A ring of these keys.
+    /// Creates a ring.
     ///
     /// # Errors
-    /// Two keys have the same id.
+    ///
+    /// Fails if two keys have the same id.
     pub fn new(
         previous: Option<ClusterKey>,
         current: ClusterKey,
@@ -332,7 +332,7 @@ impl KeyRing {
         Ok(Self { entries })
     }
 
-    /// The ring with further keys that only open. One with an id that the ring has already is left out.
+    /// Adds keys that are used only for opening. Ids that are already in the ring are skipped.
     #[must_use]
     pub fn with_old(mut self, keys: impl IntoIterator<Item = ClusterKey>) -> Self {
         for key in keys {
@@ -343,33 +343,34 @@ impl KeyRing {
         self
     }
 
-    /// The key that seals.
+    /// Returns the key used for sealing.
     #[must_use]
     pub fn current(&self) -> &KeyEntry {
         &self.entries[0]
     }
 
-    /// The key with this id.
+    /// Returns the key with this id.
     #[must_use]
     pub fn get(&self, id: KeyId) -> Option<&KeyEntry> {
         self.entries.iter().find(|entry| entry.id() == id)
     }
 
-    /// The key with this role.
+    /// Returns the key with this role.
     #[must_use]
     pub fn role(&self, role: KeyRole) -> Option<&KeyEntry> {
         self.entries.iter().find(|entry| entry.role == role)
     }
 
-    /// Every key, the current one first.
+    /// Iterates over all keys, starting with the current one.
     pub fn iter(&self) -> impl Iterator<Item = &KeyEntry> {
         self.entries.iter()
     }
 
-    /// Reads the text of a key file: key lines, empty lines, and comments that begin with `#`.
+    /// Parses a key file: key lines, empty lines, and comments that begin with `#`.
     ///
     /// # Errors
-    /// [`KeyRingError`] with the line number and what belongs there. It never quotes the line.
+    ///
+    /// A syntax error gives the line number and the expected form, but never quotes the line.
     pub fn parse(text: &str) -> Result<Self, KeyRingError> {
         if text.len() > MAX_KEY_FILE_BYTES {
             return Err(KeyRingError::TooLong);
@@ -389,7 +390,7 @@ impl KeyRing {
                 KeyRole::Previous => &mut previous,
                 KeyRole::Current => &mut current,
                 KeyRole::Next => &mut next,
-                // No line is parsed as one.
+                // `parse_line` never returns this role.
                 KeyRole::Old => continue,
             };
             if slot.replace(key).is_some() {
@@ -399,7 +400,7 @@ impl KeyRing {
         Self::new(previous, current.ok_or(KeyRingError::NoCurrent)?, next)
     }
 
-    /// These keys as the text of a key file, without the old ones. The text contains the secrets.
+    /// Formats the ring as a key file, including the secrets. Old keys are omitted.
     #[must_use]
     pub fn format(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(512));
@@ -413,7 +414,8 @@ impl KeyRing {
         text
     }
 
-    /// Whether both rings have the same keys in the same roles. Takes the same time in both cases.
+    /// Returns whether both rings have the same previous, current and next keys. Secrets are
+    /// compared in constant time.
     #[must_use]
     pub fn has_same_keys(&self, other: &Self) -> bool {
         [KeyRole::Previous, KeyRole::Current, KeyRole::Next]
@@ -428,7 +430,8 @@ impl KeyRing {
             })
     }
 
-    /// Whether a key is in both rings: they belong to the same cluster.
+    /// Returns whether the rings have a key in common, which means that they belong to the same
+    /// cluster.
     #[must_use]
     pub fn shares_a_key_with(&self, other: &Self) -> bool {
         self.iter().any(|ours| {

@@ -1,4 +1,5 @@
-//! What a key file says about its history. It is in comments, which every release ignores when it reads the keys.
+//! The history recorded in a key file. It is stored in comments, which every release ignores when
+//! parsing the keys.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +12,8 @@ const TOKEN_ROUND: &str = "# token replacement round:";
 /// The history of a key file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyLineage {
-    /// Earlier keys of the same cluster. By them, a node that was away recognizes the file as its own.
+    /// The ids of earlier keys. They let a node that missed rotations recognize the file as
+    /// belonging to its cluster.
     pub former_keys: BTreeSet<KeyId>,
     /// For join keys, the round of `castor token renew` that wrote them, and its date.
     pub token_round: Option<(u8, crate::ids::WallMs)>,

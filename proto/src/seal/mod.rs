@@ -1,12 +1,14 @@
-//! What protects a message in addition to TLS: encryption with the cluster's key ring, and signatures.
+//! Protection of messages in addition to TLS: encryption with the cluster's key ring, and
+//! signatures.
 //!
 //! * [`keyring`]: the cluster's keys, their roles, and a derived key for each purpose;
-//! * [`aead`]: XChaCha20-Poly1305, for envelopes and for values in browsers (cookies, sign-in forms);
+//! * [`aead`]: XChaCha20-Poly1305, for envelopes and for values kept by browsers (cookies, login
+//!   forms);
 //! * [`sign`]: Ed25519, with the node's own key;
 //! * [`envelope`]: header, ciphertext and signature around a batch of messages.
 //!
-//! Promises: only authentic bytes reach a decoder. Secrets are erased from memory when dropped and never
-//! printed. There is no random source and no clock here: nonces and times are arguments.
+//! Only authenticated bytes reach a decoder. Secrets are zeroized on drop and never printed. Nonces
+//! and times are passed as arguments.
 
 pub mod aead;
 pub mod base64url;

@@ -1,11 +1,12 @@
-//! Ed25519 signatures, which prove that a node has made something.
+//! Ed25519 signatures that authenticate a node's messages.
 //!
-//! The key is that of the node's TLS certificate. So the verified certificate of a link has the peer's public
-//! key, and no list of keys is needed. What is signed starts with a text for its domain. So nobody can use a
-//! signature made here for another purpose, or for TLS, whose signed content starts with 64 spaces.
+//! A node signs with the key of its TLS certificate, so a link's verified certificate provides the
+//! peer's public key and no key list is needed. Signed data starts with a domain prefix. That
+//! prevents reuse of a signature for another purpose or for TLS, whose signed content starts with
+//! 64 spaces.
 //!
-//! Promises: the private key never leaves [`NodeSigner`], and no `Debug` output shows it. Verification
-//! returns for every input. Certificates and their expiry are checked by the driver, not here.
+//! The private key never leaves [`NodeSigner`] and never appears in `Debug` output. Verification
+//! never panics. Certificates and their expiry are checked by the driver.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,9 +16,9 @@ use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, ParsedPublicKey};
 
 use crate::error::{InvalidSigningKeyError, SealError};
 
-/// Bytes of a signature.
+/// The length of a signature.
 pub const SIGNATURE_BYTES: usize = 64;
-/// Bytes of a digest that is signed.
+/// The length of a signed digest.
 pub const DIGEST_BYTES: usize = 32;
 
 /// The raw bytes of an Ed25519 public key.
@@ -34,7 +35,7 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// What a signature is for. It is part of what is signed.
+/// The domain separator of a signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignatureDomain {
     /// An envelope between nodes, up to version 2 of the wire.
@@ -52,7 +53,7 @@ impl SignatureDomain {
     }
 }
 
-/// How many signatures are kept: those of payloads that go to all peers at about the same time.
+/// The cache only needs to cover payloads that are sent to all peers at about the same time.
 const SIGNATURE_CACHE_SIZE: usize = 8;
 
 /// A node's signing key.
@@ -64,18 +65,20 @@ pub struct NodeSigner {
 }
 
 impl NodeSigner {
-    /// The key in this PKCS#8 document (DER).
+    /// Loads a key from PKCS#8 DER.
     ///
     /// # Errors
-    /// [`InvalidSigningKeyError`] when it is not an Ed25519 private key.
+    ///
+    /// Fails unless it is an Ed25519 private key.
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, InvalidSigningKeyError> {
         Self::new(Ed25519KeyPair::from_pkcs8(der).map_err(|_| InvalidSigningKeyError)?)
     }
 
-    /// The key that belongs to this seed.
+    /// Derives a key from a seed.
     ///
     /// # Errors
-    /// [`InvalidSigningKeyError`] if the library refuses the seed. It accepts every one today.
+    ///
+    /// Fails if the library rejects the seed, which it currently never does.
     pub fn from_seed(seed: &[u8; 32]) -> Result<Self, InvalidSigningKeyError> {
         Self::new(Ed25519KeyPair::from_seed_unchecked(seed).map_err(|_| InvalidSigningKeyError)?)
     }
@@ -93,7 +96,7 @@ impl NodeSigner {
         })
     }
 
-    /// The public key.
+    /// Returns the public key.
     #[must_use]
     pub fn public_key(&self) -> PublicKey {
         self.public
@@ -113,10 +116,11 @@ impl NodeSigner {
         signature.as_ref().try_into().map_err(|_| SealError::Crypto)
     }
 
-    /// Signs the digest of a payload, once for all receivers.
+    /// Signs the digest of a payload, and caches the signature for other receivers.
     ///
     /// # Errors
-    /// Those of [`Self::sign`].
+    ///
+    /// See [`Self::sign`].
     pub fn sign_payload(
         &self,
         digest: &[u8; DIGEST_BYTES],
@@ -142,7 +146,7 @@ impl fmt::Debug for NodeSigner {
     }
 }
 
-/// Whether `signature` was made with this key for `digest` within `domain`.
+/// Returns whether `signature` was made with this key for `digest` within `domain`.
 #[must_use]
 pub fn verify(
     key: &PublicKey,

@@ -14,42 +14,45 @@ pub struct TicketBody {
     pub id: TicketId,
     /// When it was issued, by the issuer's clock.
     pub created: TicketTime,
-    /// After this time (plus tolerance) nobody accepts it. It is never later than that of the root.
+    /// No node accepts the ticket after this time plus the tolerance. It is never later than the
+    /// root's.
     pub hard_expiry: TicketTime,
-    /// Longest time between two uses, in milliseconds; 0 if only `hard_expiry` counts.
+    /// The idle timeout, or 0 if only `hard_expiry` applies.
     pub idle_ms: u64,
     /// The root session first, then every other ancestor down to the parent. Empty for a session.
     pub ancestors: Vec<TicketKey>,
-    /// The members that decide who consumes the ticket: an odd number, the issuer first. Empty if the ticket
-    /// can be used more than once. That of a TOTP code has names only, and any number of them.
+    /// The members that decide which claim consumes the ticket: an odd number, with the issuer
+    /// first. Empty for reusable tickets. The view of a TOTP code has wildcard incarnations, and
+    /// may have an even size.
     pub view: Vec<Member>,
     /// Id of the cluster key from which claim ids and derived ids of this ticket are made (rule 4).
     pub key_id: u32,
     /// The part that depends on the kind of ticket.
     pub payload: Payload,
-    /// What later releases add. It stands behind the body.
+    /// Extension fields, encoded after the body.
     #[wincode(skip)]
     pub fields: Fields,
 }
 
 impl TicketBody {
-    /// The kind of this ticket.
+    /// Returns the kind of ticket.
     pub fn kind(&self) -> TicketKind {
         self.payload.kind()
     }
 
-    /// Whether this stands for a TOTP code, which nobody issued (rule 23).
+    /// Returns whether this body represents a one-time code, which has no issuer (rule 23).
     pub fn is_one_time_code(&self) -> bool {
         let is_wildcard = |member: &Member| member.incarnation == Incarnation::ANY;
         !self.view.is_empty() && self.view.iter().all(is_wildcard)
     }
 
-    /// The key that identifies it in every store.
+    /// Returns the key that identifies the ticket in stores.
     pub fn key(&self) -> TicketKey {
         self.id.key()
     }
 
-    /// The session that this ticket belongs to; its own key if it is a session.
+    /// Returns the key of the session that this ticket belongs to, or its own key if it is a
+    /// session.
     pub fn root(&self) -> TicketKey {
         self.ancestors
             .first()
@@ -64,10 +67,11 @@ impl TicketBody {
         bytes
     }
 
-    /// Decodes a body and checks the rules that need no other data.
+    /// Decodes and validates a body.
     ///
     /// # Errors
-    /// The body is malformed, too large, or breaks a rule of its kind.
+    ///
+    /// Fails if the body is malformed, too large, or violates a constraint.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > limits::MAX_TICKET_BODY_BYTES {
             return Err(DecodeError::TooLarge);
@@ -87,10 +91,11 @@ impl TicketBody {
         Ok(body)
     }
 
-    /// Checks the rules that need no other data, except sizes.
+    /// Checks the body's own constraints, except for its encoded size.
     ///
     /// # Errors
-    /// [`DecodeError::Constraint`] if one is broken.
+    ///
+    /// Returns [`DecodeError::Constraint`] if one is violated.
     pub fn validate(&self) -> Result<(), DecodeError> {
         let id_ok = self.id.is_valid() && self.id.kind() == Some(self.kind());
         let view_ok = if self.kind().is_single_use() {

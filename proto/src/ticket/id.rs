@@ -1,11 +1,11 @@
 //! Ticket ids: `PREFIX-<sequence>-<random and check>-<tags>`.
 //!
-//! Only the characters `A-Z a-z 0-9 -` occur. 27 random base-62 characters have 160.7 bits. 8 more are a
-//! keyed check, so that a node can refuse an invented id without asking others. Tags of four characters each
-//! name the issuer and the other members of the view. They are computed with a key, and are only hints for
-//! finding the ticket. The id of a service or proxy ticket has at most 64 characters.
+//! Ids use only `A-Z a-z 0-9 -`. The 27 random base-62 characters carry 160.7 bits. Another 8 are a
+//! keyed checksum, so that a node can reject a forged id without querying its peers. Keyed
+//! four-character tags identify the issuer and the other members of the view; they are only hints
+//! for locating the ticket. The id of a service or proxy ticket has at most 64 characters.
 //!
-//! This module draws no random numbers; the caller provides them.
+//! The caller supplies all randomness.
 
 use std::fmt::{self, Write as _};
 
@@ -48,7 +48,7 @@ impl TicketKind {
         Self::Tst,
     ];
 
-    /// The prefix of its ids, without the hyphen.
+    /// Returns the id prefix, without the hyphen.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Tgt => "TGT",
@@ -60,7 +60,7 @@ impl TicketKind {
         }
     }
 
-    /// The label of this kind in metrics and tools.
+    /// Returns the label used in metrics and tools.
     pub fn label(self) -> &'static str {
         match self {
             Self::Tgt => "tgt",
@@ -72,7 +72,8 @@ impl TicketKind {
         }
     }
 
-    /// Whether one claim consumes the ticket (rules 5 to 8). Other tickets can be used again (rule 16).
+    /// Returns whether one claim consumes the ticket (rules 5 to 8). Other tickets are reusable
+    /// (rule 16).
     pub fn is_single_use(self) -> bool {
         matches!(self, Self::St | Self::Pt | Self::Tst)
     }
@@ -83,7 +84,6 @@ impl TicketKind {
 pub struct TicketKey(pub [u8; 16]);
 
 impl TicketKey {
-    /// The key for the text of an id.
     pub(super) fn from_id(id: &str) -> Self {
         let digest = blake3::hash(id.as_bytes());
         let mut key = [0u8; 16];
@@ -91,14 +91,14 @@ impl TicketKey {
         Self(key)
     }
 
-    /// The first eight bytes as a number. They are uniformly distributed, so this is also a good hash.
+    /// Returns the first eight bytes, which are uniformly distributed and so make a good hash.
     pub fn hash64(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.0;
         u64::from_le_bytes([a, b, c, d, e, f, g, h])
     }
 
-    /// The shard, 0 to 255, that this ticket belongs to in stores, digests and bootstrap. It uses other bits
-    /// than [`TicketKey::hash64`], so that the table of each shard is balanced.
+    /// Returns the ticket's shard for stores, digests and bootstrap. It uses different bits than
+    /// [`TicketKey::hash64`], so that each shard's hash table stays balanced.
     pub fn shard(&self) -> u8 {
         self.0[8]
     }
@@ -116,7 +116,7 @@ impl fmt::Debug for TicketKey {
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct TicketId(String);
 
-/// Why a text cannot be a ticket id of this cluster.
+/// A syntax error in a ticket id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TicketIdError {
     /// Longer than [`TicketId::MAX`] or shorter than any id.
@@ -152,7 +152,7 @@ impl fmt::Debug for IdKeys<'_> {
 pub struct IdParts<'a> {
     /// The kind, for the prefix.
     pub kind: TicketKind,
-    /// Counter of the node for issued tickets; shown modulo 10^7 (10^4 with five tags).
+    /// The node's issue counter. The id contains it modulo 10^7, or 10^4 with more than three tags.
     pub sequence: u64,
     /// At least 160 random bits, as [`random_part`] makes them.
     pub random: &'a str,
@@ -198,8 +198,8 @@ impl TicketId {
         Self(head)
     }
 
-    /// The id of a ticket that is computed from another one (rule 12). It has the other's sequence, the tag
-    /// of its issuer, and characters from the caller. `None` if the other text is not an id.
+    /// Derives an id from that of another ticket (rule 12). It combines the parent's sequence and
+    /// issuer tag with `random`. Returns `None` if the parent or the result is malformed.
     pub fn derive(
         kind: TicketKind,
         parent: &Self,
@@ -212,10 +212,11 @@ impl TicketId {
         Some(Self::finish(head, check_key, tag)).filter(Self::is_valid)
     }
 
-    /// Checks a text from outside. This does not say whether the id was ever issued.
+    /// Checks the syntax of an untrusted id. This does not show that the id was ever issued.
     ///
     /// # Errors
-    /// The text cannot be an id of this form.
+    ///
+    /// Fails if `text` is malformed.
     pub fn parse(text: &str) -> Result<Self, TicketIdError> {
         Self::validate(text)?;
         Ok(Self(text.to_owned()))
@@ -233,39 +234,38 @@ impl TicketId {
         Ok(())
     }
 
-    /// The kind of a text that follows the rules of [`TicketId::parse`].
     pub(super) fn kind_if_valid(text: &str) -> Option<TicketKind> {
         Self::validate(text)
             .ok()
             .and_then(|()| kind_from_prefix(text))
     }
 
-    /// Whether a decoded value follows the rules of [`TicketId::parse`].
+    /// Checks the syntax of a decoded id, which has not gone through [`TicketId::parse`].
     pub fn is_valid(&self) -> bool {
         Self::validate(&self.0).is_ok()
     }
 
-    /// The id itself. It is a credential: use it only for responses and cookies.
+    /// Returns the full id. It is a credential: use it only for responses and cookies.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The kind, from the prefix.
+    /// Returns the kind that the prefix indicates.
     pub fn kind(&self) -> Option<TicketKind> {
         kind_from_prefix(&self.0)
     }
 
-    /// The key that identifies the ticket in every store.
+    /// Returns the key that identifies the ticket in stores.
     pub fn key(&self) -> TicketKey {
         TicketKey::from_id(&self.0)
     }
 
-    /// The issue counter, as text.
+    /// Returns the issue counter as text.
     pub fn sequence(&self) -> &str {
         self.parts().map_or("", |parts| parts.0)
     }
 
-    /// Tags of the nodes, the issuer first. Only hints.
+    /// Returns the node tags, with the issuer first. They are only hints.
     pub fn tags(&self) -> NodeTags<'_> {
         let Some((_, _, tags)) = self.parts() else {
             return Vec::new();
@@ -275,7 +275,7 @@ impl TicketId {
             .collect()
     }
 
-    /// Whether the check characters were made with this key. The comparison takes constant time.
+    /// Verifies the check characters with this key, in constant time.
     pub fn is_genuine(&self, check_key: &[u8; 32]) -> bool {
         let Some((_, _, tags)) = self.parts() else {
             return false;
@@ -289,7 +289,7 @@ impl TicketId {
         })
     }
 
-    /// The id for logs and tools: `TGT-3-*****abc`.
+    /// Returns the form for logs and tools: `TGT-3-*****abc`.
     pub fn masked(&self) -> String {
         mask(&self.0)
     }
@@ -330,7 +330,7 @@ fn split(text: &str, kind: TicketKind) -> Option<(&str, &str, &str)> {
     is_valid.then_some((sequence, body, tags))
 }
 
-/// Kind, sequence and the last three characters of the random part.
+/// Keeps the prefix, the sequence and the last three random characters.
 fn mask(text: &str) -> String {
     const MASK: &str = "*****";
     let Some(kind) = kind_from_prefix(text) else {
@@ -345,7 +345,7 @@ fn mask(text: &str) -> String {
     }
 }
 
-/// The four-character tag of a node, from a keyed digest of its name.
+/// Returns a node's four-character tag, which is a keyed digest of its name.
 pub fn node_tag(tag_key: &[u8; 32], node: &NodeName) -> String {
     tag_bytes(tag_key, node).map(char::from).iter().collect()
 }
@@ -367,12 +367,12 @@ fn check_part(key: &[u8; 32], head: &str, tags: &str) -> [u8; CHECK_CHARS] {
     base62(&mut |byte| reader.fill(byte))
 }
 
-/// The random part of an id: 27 base-62 characters (160.7 bits) from a source of random bytes.
+/// Generates the random part of an id: 27 base-62 characters (160.7 bits).
 pub fn random_part(fill: &mut dyn FnMut(&mut [u8])) -> String {
     String::from_utf8_lossy(&base62::<RANDOM_CHARS>(fill)).into_owned()
 }
 
-/// Uniformly distributed base-62 text. Bytes from 248 on are drawn again.
+/// Generates uniform base-62 text, rejecting bytes of 248 and above to avoid modulo bias.
 fn base62<const CHARS: usize>(fill: &mut dyn FnMut(&mut [u8])) -> [u8; CHARS] {
     let mut text = [0; CHARS];
     let mut slots = text.iter_mut();

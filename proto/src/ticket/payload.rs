@@ -1,4 +1,4 @@
-//! What a ticket of each kind contains beyond what replication must know.
+//! The kind-specific contents of tickets.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ pub struct Principal {
 /// A ticket-granting ticket: one single sign-on session.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Tgt {
-    /// Who logged in.
+    /// The authenticated user.
     pub principal: Principal,
     /// When the credentials were accepted.
     pub authenticated_at: TicketTime,
@@ -41,7 +41,7 @@ pub struct St {
     pub from_new_login: bool,
 }
 
-/// A proxy ticket: lets a proxy use a back-end application for a user.
+/// A proxy ticket: lets a proxy call a back-end service on behalf of a user.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Pt {
     /// The target service URL exactly as it was received.
@@ -50,23 +50,23 @@ pub struct Pt {
     pub registered_service: i64,
     /// Whether the session began with credentials for this request.
     pub from_new_login: bool,
-    /// The `pgtUrl` of every proxy on the way, newest first.
+    /// The `pgtUrl` of every proxy in the chain, newest first.
     pub proxies: Vec<String>,
 }
 
 /// A proxy-granting ticket: lets one service act for a user.
 #[derive(Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Pgt {
-    /// Who logged in.
+    /// The authenticated user.
     pub principal: Principal,
     /// The `pgtUrl` that received this ticket.
     pub callback: String,
-    /// The `pgtUrl` of every proxy on the way, newest first.
+    /// The `pgtUrl` of every proxy in the chain, newest first.
     pub proxies: Vec<String>,
 }
 
 impl fmt::Debug for Pgt {
-    /// Without `proxies`, where the wishes of devices have their codes.
+    /// Omits `proxies`, because device authorization requests store their codes there.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pgt")
             .field("principal", &self.principal)
@@ -100,7 +100,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// The kind this payload belongs to.
+    /// Returns the kind of ticket.
     pub fn kind(&self) -> TicketKind {
         match self {
             Self::Tgt(_) => TicketKind::Tgt,
@@ -111,7 +111,7 @@ impl Payload {
         }
     }
 
-    /// The service that a service or proxy ticket is for: registered service and URL.
+    /// Returns the registered service id and URL of a service or proxy ticket.
     pub fn service(&self) -> Option<(i64, &str)> {
         match self {
             Self::St(st) => Some((st.registered_service, &st.service)),

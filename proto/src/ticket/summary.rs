@@ -1,7 +1,8 @@
-//! What replication must know about a body to store it, read without copying any text.
+//! Extracts what replication needs from an encoded body, without copying its strings.
 //!
-//! A node that bootstraps reads a million bodies, nearly all of them of sessions. [`BodySummary::decode`] accepts
-//! exactly what [`TicketBody::decode`] accepts; a test compares the two.
+//! A bootstrapping node may read a million bodies, nearly all of them sessions.
+//! [`BodySummary::decode`] accepts exactly what [`TicketBody::decode`] accepts; a test compares the
+//! two.
 
 use std::sync::LazyLock;
 
@@ -14,20 +15,20 @@ use crate::ids::{Member, TicketTime};
 use crate::limits;
 use crate::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
 
-/// What a valid body says about its ticket.
+/// The fields of a valid body that are needed to store it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodySummary {
-    /// The key that identifies it in every store.
+    /// The key that identifies the ticket in stores.
     pub key: TicketKey,
-    /// Its kind.
+    /// The kind of ticket.
     pub kind: TicketKind,
-    /// After this time (plus tolerance) nobody accepts it.
+    /// No node accepts the ticket after this time plus the tolerance.
     pub hard_expiry: TicketTime,
-    /// Longest time between two uses, milliseconds; 0 for no limit.
+    /// The idle timeout, or 0 for none.
     pub idle_ms: u64,
 }
 
-/// To whom a session belongs.
+/// The user that a session belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionOwner<'a> {
     /// Id of the principal.
@@ -39,10 +40,11 @@ pub struct SessionOwner<'a> {
 }
 
 impl<'a> SessionOwner<'a> {
-    /// The attribute with other names by which a session is found: those that the provider knows at which it began.
+    /// The attribute with additional lookup names for a session: the identifiers used by the
+    /// external IdP at which it began.
     pub const ALIASES: &'static str = "castorAliases";
 
-    /// Reads an encoded body. `None` if it is not that of a session.
+    /// Returns `None` unless `bytes` is the body of a session.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
         let (head, rest) = codec::decode_first::<SessionHead<'a>>(bytes).ok()?;
         let PayloadHead::Tgt {
@@ -50,7 +52,8 @@ impl<'a> SessionOwner<'a> {
             attributes,
         } = head.payload;
         let mut aliases = Vec::new();
-        // Few sessions have aliases, and a search is much cheaper than a walk.
+        // Few sessions have aliases, and a substring search is much cheaper than decoding the
+        // attributes.
         if ALIASES_FINDER.find(rest).is_some() {
             walk_attributes(rest, attributes, |name, value| {
                 if name == Self::ALIASES.as_bytes() {
@@ -88,16 +91,17 @@ fn walk_attributes<'a>(
 }
 
 impl BodySummary {
-    /// The hard expiry in a body that was checked before; does not check it again.
+    /// Reads the hard expiry from a body that has already been validated.
     pub fn peek_hard_expiry(validated: &[u8]) -> Option<TicketTime> {
         let prefix = codec::decode_first::<BodyPrefix<'_>>(validated);
         prefix.ok().map(|(prefix, _)| prefix.hard_expiry)
     }
 
-    /// Reads an encoded body.
+    /// Validates and summarizes an encoded body.
     ///
     /// # Errors
-    /// Those of [`TicketBody::decode`], for the same bodies.
+    ///
+    /// Fails exactly when [`TicketBody::decode`] does.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         if bytes.len() > limits::MAX_TICKET_BODY_BYTES {
             return Err(DecodeError::TooLarge);
@@ -113,7 +117,7 @@ impl BodySummary {
         })
     }
 
-    /// `None` unless it is the valid body of a session.
+    /// The fast path. Returns `None` unless `bytes` is a valid session body.
     fn decode_session(bytes: &[u8]) -> Option<Self> {
         let (head, rest) = codec::decode_first::<SessionHead<'_>>(bytes).ok()?;
         let PayloadHead::Tgt { attributes, .. } = head.payload;

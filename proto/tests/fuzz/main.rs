@@ -1,10 +1,9 @@
-//! Replays the kept inputs of every fuzz target: `proto/fuzz/corpus` and `proto/fuzz/regress`.
+//! Replays the saved inputs in `proto/fuzz/corpus` and `proto/fuzz/regress` without libFuzzer.
 //!
-//! The same assertions as under libFuzzer, without it. One test only: memory is counted for the
-//! whole process.
+//! There is only one test, because memory use is measured for the whole process.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
-// The targets are public for the crate that gives them to libFuzzer.
+// The targets are public because the fuzz crate includes them.
 #![allow(unreachable_pub)]
 
 use std::panic::catch_unwind;

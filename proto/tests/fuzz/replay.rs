@@ -1,4 +1,4 @@
-//! Gives every target the inputs that are kept for it. Every crate with fuzz targets uses this file.
+//! Runs each fuzz target on its saved inputs. All crates with fuzz targets share this file.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -10,7 +10,7 @@ use crate::targets::Target;
 /// The name of an input, and its bytes.
 type Input = (String, Vec<u8>);
 
-/// The inputs that reach all that the fuzzer has ever reached: an archive for each target.
+/// Reads a target's corpus archive, which preserves the coverage that the fuzzer has reached.
 fn read_corpus(archive: &Path) -> Vec<Input> {
     let mut archive = tar::Archive::new(File::open(archive).unwrap());
     let entries = archive.entries().unwrap().map(|entry| {
@@ -22,7 +22,7 @@ fn read_corpus(archive: &Path) -> Vec<Input> {
     entries.collect()
 }
 
-/// The inputs that once failed: the files of a folder in a fixed order, none when it is not there.
+/// Reads the inputs that once failed, sorted by name. The directory is optional.
 fn read_regressions(folder: &Path) -> Vec<Input> {
     let entries = std::fs::read_dir(folder).into_iter().flatten();
     let mut files: Vec<Input> = entries
@@ -35,7 +35,7 @@ fn read_regressions(folder: &Path) -> Vec<Input> {
     files
 }
 
-/// The kept inputs of these targets in a crate; panics when one of them fails, or a target has none.
+/// Replays the inputs of all `targets`. Panics if one fails, or if a target has no corpus.
 pub fn all(targets: &[(&str, Target)], package: &Path) {
     let fuzz = package.join("fuzz");
     let mut failed = Vec::new();

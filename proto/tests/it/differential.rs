@@ -1,8 +1,8 @@
-//! The format is bincode 2 "standard": checked against bincode itself on real tickets and entries.
+//! Compares the codec with bincode 2 "standard" on real tickets and entries.
 //!
-//! The mirrors below repeat the declarations of the wire types with bincode's own derives. Both
-//! implementations must write the same bytes, and agree on every mutation of them: accepted by both
-//! with the same value, or refused by both.
+//! The mirror types repeat the wire types with bincode's own derives. Both implementations must
+//! write the same bytes. For every mutation of those, both must either decode the same value or
+//! fail.
 
 use bincode::{Decode, Encode, config};
 use castor_proto::codec;
@@ -93,7 +93,7 @@ enum MirrorReason {
     Replaced,
 }
 
-/// bincode's opinion of some bytes, with our rules: all of them, within the limit.
+/// Decodes with bincode under our rules: the same limit, and no trailing bytes.
 fn oracle_decode<T: Decode<()>>(bytes: &[u8]) -> Option<T> {
     let limited = config::standard().with_limit::<MAX_DECODE_BYTES>();
     match bincode::decode_from_slice(bytes, limited) {
@@ -106,7 +106,7 @@ fn oracle_encode<T: Encode>(value: &T) -> Vec<u8> {
     bincode::encode_to_vec(value, config::standard()).unwrap()
 }
 
-/// Both accept with the same content, or both refuse; and what we accept we write back.
+/// Asserts that both decoders fail, or that their results encode to the same bytes.
 fn assert_decoders_agree<T, M>(bytes: &[u8])
 where
     T: codec::Encode + codec::Decode + std::fmt::Debug,
@@ -142,7 +142,7 @@ fn encoding_matches_bincode() {
     }
 }
 
-/// Flips, cuts, repeats and inserts.
+/// Applies bit flips, overwrites, truncations, insertions and deletions.
 fn mutate(bytes: &[u8], edits: &[(Index, u8, u8)]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for (position, operation, value) in edits {

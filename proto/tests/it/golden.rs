@@ -1,9 +1,9 @@
-//! The format does not change by accident: every message has its bytes in `testdata`, in the folder of the wire version
-//! that brought it.
+//! Guards against accidental format changes. Every message has a golden file in `testdata`, under
+//! the wire version that introduced it.
 //!
-//! A changed or missing file fails. Bytes of a released version are never regenerated; a new message
-//! gets its file with `CASTOR_BLESS=1 cargo test -p castor-proto --test it golden`, which also
-//! writes changed ones, for review.
+//! A changed or missing file fails the test. Files of a released version must never be regenerated.
+//! To create the file for a new message, run `CASTOR_BLESS=1 cargo test -p castor-proto --test it
+//! golden`; this also rewrites changed files, so review the diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -27,7 +27,8 @@ use crate::samples;
 const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
                     AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
 
-/// What has not changed since version 1, which is not spoken any more.
+/// Version 1 is no longer supported, but its directory holds the formats that have not changed
+/// since.
 const V1: u16 = 1;
 
 fn golden_dir(version: u16) -> PathBuf {
@@ -51,7 +52,7 @@ fn assert_golden(version: u16, name: &str, bytes: &[u8]) {
     );
 }
 
-/// Encodes to the golden bytes; the golden bytes decode to the value; no shorter bytes do.
+/// Asserts that the value round-trips through its golden bytes, and that no prefix of them decodes.
 fn assert_golden_value<T: Encode + Decode + PartialEq + Debug>(name: &str, value: &T) {
     assert_golden_value_since(V1, name, value);
 }
@@ -102,7 +103,7 @@ fn body_with_fields_matches_golden_file() {
     assert_eq!(TicketBody::decode(&bytes), Ok(body));
     assert!((0..bytes.len()).all(|cut| {
         let decoded = TicketBody::decode(&bytes[..cut]);
-        // All before the fields is a ticket without any.
+        // The only valid prefix is the ticket without its fields.
         decoded.is_ok_and(|body| body.fields.is_empty())
             == (cut == codec::encode(&samples::body_with_fields()).len())
     }));
@@ -117,7 +118,7 @@ fn hellos_match_golden_files() {
     }
 }
 
-/// How many variants the decoder knows, asked with every possible tag.
+/// Counts the variants of an enum by trying to decode every single-byte tag.
 fn count_known_variants<T: Decode>() -> usize {
     let unknown = DecodeError::Invalid("an unknown variant");
     (0..250u8)

@@ -30,7 +30,7 @@ fn reason() -> impl Strategy<Value = DestroyReason> {
 }
 
 prop_compose! {
-    /// Changes to one ticket, as nodes make them: sorted maps without doubles, one body.
+    /// Valid deltas of one ticket: sorted maps without duplicates, and a single body.
     fn change(max_services: usize)(entry in change_of(0, max_services)) -> Entry { entry }
 }
 
@@ -65,7 +65,7 @@ fn join_entries(mut a: Entry, b: &Entry) -> Entry {
 }
 
 prop_compose! {
-    /// A counter of failed sign-ins as some replica holds it.
+    /// An arbitrary value of a login failure counter.
     fn failed()(count in 1..20u32, forgiven in 0..20u32, last in 0..50u64) -> FailureCount {
         FailureCount { count, forgiven: forgiven.min(count), last }
     }

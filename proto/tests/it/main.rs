@@ -1,4 +1,5 @@
-//! The wire seen from outside: golden bytes, and the reference implementation of the format.
+//! Integration tests of the wire format: golden files, a comparison with bincode, and the join
+//! laws.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

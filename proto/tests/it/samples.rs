@@ -1,5 +1,5 @@
-//! One sample of everything that is on the wire. Changing a sample changes golden bytes: add new
-//! ones instead.
+//! A sample of every wire type. Changing a sample changes its golden file, so add new samples
+//! instead.
 
 use std::sync::Arc;
 
@@ -137,7 +137,7 @@ pub(crate) fn bodies() -> Vec<(&'static str, TicketBody)> {
     ]
 }
 
-/// A tombstone that precedes its body, and a session with everything filled in.
+/// A session with every field set, and a tombstone that arrives before its body.
 pub(crate) fn entries() -> Vec<Entry> {
     let (_, tgt) = bodies().swap_remove(0);
     let mut full = Entry::bottom(tgt.key(), TicketKind::Tgt, tgt.hard_expiry);
@@ -370,7 +370,7 @@ fn bulk_messages() -> Vec<(&'static str, PeerMessage)> {
     ]
 }
 
-/// What wire version 2 has beyond the first: at least one message of every variant.
+/// At least one message of every variant that wire version 2 added.
 pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
     use PeerMessage as M;
     let (key, last) = (TicketKey([6; 16]), TicketKey([7; 16]));
@@ -475,7 +475,6 @@ pub(crate) fn hello() -> Hello {
     }
 }
 
-/// Every answer to a hello.
 pub(crate) fn hello_responses() -> Vec<(&'static str, HelloResponse)> {
     let accepted = HelloAccepted {
         node: node(2),

@@ -1,12 +1,12 @@
-//! Modules that import each other in one direction: none of those that a module imports comes back to it. So a reader can say
-//! which of two is lower. The root, `lib.rs` or `mod.rs`, stands above them all.
+//! Checks that sibling modules have no import cycles, so that they can be read bottom-up. The
+//! parent `lib.rs` or `mod.rs` is exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::module_layers::expand_paths;
 use crate::source::{BlankMode, Repository, SourceFile, blank};
 
-/// Folders of such modules, each with its path in the crate.
+/// The directories to check, each with its module path.
 const ROOTS: [(&str, &str); 4] = [
     ("replication/engine/src/", "crate::"),
     ("replication/src/driver/", "crate::driver::"),
@@ -24,10 +24,11 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     ROOTS.into_iter().flat_map(check_root).collect()
 }
 
-/// The folders of the engine are algorithms that use each other, so there the order is between their files.
+/// The engine's directories are algorithms that depend on each other, so its files are checked
+/// individually.
 const PER_FILE_ROOT: &str = "replication/engine/src/";
 
-/// The module of a file: its folder, or its own name.
+/// Returns the top-level module under `root` that a file belongs to.
 fn module_of<'a>(root: &str, path: &'a str) -> &'a str {
     let mut relative = path.trim_start_matches(root);
     if root == PER_FILE_ROOT {
@@ -45,7 +46,7 @@ fn import_graph((root, path): (&str, &str), files: &[&SourceFile]) -> ImportGrap
     let mut graph = ImportGraph::new();
     for file in files {
         let module = module_of(root, &file.path);
-        // Tests see everything.
+        // Parent modules and tests may import anything.
         if matches!(module, "lib" | "mod" | "races") {
             continue;
         }
@@ -64,7 +65,8 @@ fn import_graph((root, path): (&str, &str), files: &[&SourceFile]) -> ImportGrap
     graph
 }
 
-/// Takes away, again and again, whoever imports none of those that are left.
+/// Repeatedly removes modules that import none of the remaining ones. What is left is in a cycle or
+/// depends on one.
 fn find_cycles(root: &str, mut imports: ImportGraph) -> Vec<String> {
     loop {
         let remaining: BTreeSet<String> = imports.keys().cloned().collect();

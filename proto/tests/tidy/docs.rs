@@ -1,4 +1,5 @@
-//! Documents: links lead somewhere, pages are reachable, decisions are complete, metrics are true.
+//! Checks the documentation for broken links, orphaned pages, incomplete decision records and
+//! unknown metrics.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,7 @@ pub(crate) fn check_orphans(repository: &Repository) -> Vec<String> {
         .collect()
 }
 
-/// Line and target of each relative link outside code.
+/// Returns the line and target of each relative link outside code.
 fn extract_links(text: &str) -> Vec<(usize, String)> {
     let mut links = Vec::new();
     let mut fenced = false;
@@ -100,7 +101,7 @@ fn check_target(repository: &Repository, page: &SourceFile, target: &str) -> Res
     }
 }
 
-/// The anchor a heading gets.
+/// Returns the anchor of a heading line.
 fn slug(line: &str) -> Option<String> {
     let title = line
         .strip_prefix('#')?
@@ -138,7 +139,7 @@ pub(crate) fn check_decisions(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// Metrics in the rules and the dashboard that the program lacks, and runbooks that no heading makes.
+/// Reports unknown metrics in the alert rules and the dashboard, and broken runbook links.
 pub(crate) fn check_monitoring(repository: &Repository) -> Vec<String> {
     let declared = metrics::find_declared(repository);
     let is_known = |name: &str| declared.contains_key(name);
@@ -156,7 +157,7 @@ pub(crate) fn check_monitoring(repository: &Repository) -> Vec<String> {
         }
     }
     assert!(count > 0, "monitoring/ names no metric");
-    // A runbook is named from the root, where this page is.
+    // Runbook links are relative to the repository root, like those in the README.
     let readme = repository.get("README.md").expect("the first page");
     let lines = files.iter().flat_map(|file| file.text.lines());
     let runbooks: Vec<&str> = lines
@@ -171,7 +172,7 @@ pub(crate) fn check_monitoring(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// Names of metrics in queries. Recorded ones have a colon and are no metrics of the program.
+/// Returns the metric names in queries. Names with a colon are recording rules, and are skipped.
 fn queried_metrics(text: &str) -> impl Iterator<Item = &str> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
     let words = text.split(move |c| !is_name(c));

@@ -1,7 +1,9 @@
-//! Generates the lists of the reference from the source: audit actions, doctor findings, alerts, log messages and metrics.
+//! Generates the reference lists from the source: audit actions, doctor findings, alerts, log
+//! messages and metrics.
 //!
-//! In a page, a list stands between `<!-- generated from SOURCE: PART -->` and `<!-- end -->`. A stale list is a finding, and
-//! `CASTOR_BLESS=1` rewrites it. The load test generates its own page, because it needs clap.
+//! In a page, a list appears between `<!-- generated from SOURCE: PART -->` and `<!-- end -->`. A
+//! stale list is a finding, and `CASTOR_BLESS=1` rewrites it. The load test generates its own page,
+//! because it needs clap.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +59,8 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// The handwritten pieces of a page, each with the name of the part that follows it. The last name is empty.
+/// Returns the handwritten pieces of a page, each with the name of the part that follows it. The
+/// last name is empty.
 fn split_at_markers(mut page: &str) -> Vec<(&str, &str)> {
     let mut pieces = Vec::new();
     while let Some(offset) = page.find(BEGIN) {
@@ -71,7 +74,8 @@ fn split_at_markers(mut page: &str) -> Vec<(&str, &str)> {
     pieces
 }
 
-/// One section for each item, from the comment lines above it. Only an item that repeats the previous one needs none.
+/// Renders a section for each item from the comment above it. A comment is required unless the item
+/// repeats the previous one.
 fn render_sections(source: &str, comment: &str, item: fn(&str) -> Option<&str>) -> String {
     let (mut out, mut body, mut previous) = (String::new(), String::new(), "");
     for line in source.lines().map(str::trim) {
@@ -154,7 +158,8 @@ fn log_message_parts(repository: &Repository) -> GeneratedParts {
     parts
 }
 
-/// A format string in code style, with an ellipsis for each value and for any further sentences.
+/// Renders a format string as inline code, with an ellipsis for each placeholder and for any
+/// further sentences.
 fn format_as_code(format: &str) -> String {
     let pieces = format.split('{');
     let fixed = pieces.map(|piece| piece.split_once('}').map_or(piece, |(_, rest)| rest));

@@ -1,11 +1,11 @@
-//! Layers between crates, read from their manifests: who may depend on whom, and on what.
+//! Checks the dependencies in the manifests against the layering of the workspace.
 
 use toml::{Table, Value};
 
 use crate::source::{Repository, SourceFile};
 
-/// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
-/// `castor-replication`.
+/// The crates under `node/`, lowest layer first. Each may depend on the earlier ones, on
+/// `castor-proto` and on `castor-replication`.
 const NODE_CRATES: [&str; 29] = [
     "castor-macros",
     "castor-url",
@@ -37,13 +37,14 @@ const NODE_CRATES: [&str; 29] = [
     "castor-operators",
     "castor-node",
 ];
-/// They do not see each other.
+/// These may not depend on each other.
 const PROTOCOL_CRATES: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
-/// What knows no other crate of the house besides the wire format and `SHARED`.
+/// This many crates at the start of `NODE_CRATES` may depend only on `castor-proto` and
+/// `BASE_CRATES`.
 const LEAF_CRATE_COUNT: usize = 11;
 
-/// The crates that those may use.
+/// The workspace crates that leaf crates may use.
 const BASE_CRATES: [&str; 5] = [
     "castor-ldap-syntax",
     "castor-macros",
@@ -52,15 +53,16 @@ const BASE_CRATES: [&str; 5] = [
     "castor-util",
 ];
 
-/// The crates that may use the LDAP client. Every further one makes a change of the client rebuild more of the workspace.
+/// The crates that may use the LDAP client. Each addition makes a change to the client rebuild more
+/// of the workspace.
 const LDAP_USERS: [&str; 3] = ["castor-authn", "castor-commands", "castor-node"];
 
-/// The other crates, and the crates of the house that they may name.
+/// The remaining crates, each with the workspace crates that it may depend on.
 const OTHER_CRATES: [(&str, &[&str]); 9] = [
     ("castor-proto", &[]),
     ("castor-engine", &["castor-proto"]),
     ("castor-replication", &["castor-engine", "castor-proto"]),
-    // Planted defects are for the simulator alone.
+    // Only the simulator may use the mutants.
     ("castor-mutants", &["castor-proto"]),
     ("castor-sim", &["castor-mutants", "castor-proto"]),
     ("castor-loadtest", &[]),
@@ -85,14 +87,14 @@ const OTHER_CRATES: [(&str, &[&str]); 9] = [
     ("castor-proto-fuzz", &["castor-proto"]),
 ];
 
-/// Libraries, and the crates that may name them.
+/// Libraries, each with the only crates that may depend on it.
 const RESTRICTED_DEPENDENCIES: [(&str, &[&str]); 7] = [
     ("castor-ldap", &LDAP_USERS),
     ("wincode", &["castor-proto"]),
     ("bincode", &["castor-proto"]),
     ("quinn", &["castor-replication"]),
     ("chitchat", &["castor-replication"]),
-    // The planted defects are in a copy of the engine.
+    // The mutants crate is a copy of the engine.
     ("dashmap", &["castor-engine", "castor-mutants"]),
     (
         "axum",
@@ -112,7 +114,7 @@ const RESTRICTED_DEPENDENCIES: [(&str, &[&str]); 7] = [
     ),
 ];
 
-/// What the wire format may not bring along: a runtime, a clock, a source of chance.
+/// The wire format must not depend on a runtime, a clock or a random source.
 const NOT_IN_PROTO: [&str; 7] = [
     "tokio",
     "quinn",
@@ -123,7 +125,7 @@ const NOT_IN_PROTO: [&str; 7] = [
     "tracing-subscriber",
 ];
 
-/// What the engine may not see: everything that touches network, clock or operating system.
+/// The engine must not depend on the network, a clock or the operating system.
 const NOT_IN_ENGINE: [&str; 7] = [
     "tokio",
     "quinn",
@@ -143,12 +145,12 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
         .collect()
 }
 
-/// Whether this is the name of a crate in code.
+/// Returns whether `name` is a workspace crate, spelled with hyphens or underscores.
 pub(crate) fn is_crate(name: &str) -> bool {
     allowed_dependencies(&name.replace('_', "-")).is_some()
 }
 
-/// The crates of the house that a crate may name.
+/// Returns the workspace crates that a crate may depend on, or `None` if it is not listed.
 fn allowed_dependencies(name: &str) -> Option<Vec<&'static str>> {
     if let Some(index) = NODE_CRATES.iter().position(|candidate| *candidate == name) {
         let mut allowed = NODE_CRATES[..index].to_vec();

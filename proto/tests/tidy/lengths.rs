@@ -1,13 +1,12 @@
-//! Lengths: a file is one subject, a function fits a screen.
+//! Limits the length of files and functions.
 
 use crate::source::{BlankMode, Repository, blank, line_of, words};
 
-/// Production lines of a file: above the first a hint is printed, above the second the test fails.
+/// A file with more production lines than this gets a hint, but still passes.
 const WARN_FILE_LINES: usize = 400;
 const MAX_FILE_LINES: usize = 700;
-/// Lines of a file that holds tests only.
 const MAX_TEST_FILE_LINES: usize = 1_000;
-/// Lines between a function's braces.
+/// Counts the lines between the braces.
 const MAX_FUNCTION_LINES: usize = 70;
 const MAX_TEST_FUNCTION_LINES: usize = 120;
 
@@ -50,7 +49,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// Name, first line and body length of each function with a body.
+/// Returns the name, first line and body length of each function with a body.
 fn measure_functions(source: &str) -> Vec<(String, usize, usize)> {
     let code = blank(source, BlankMode::CommentsAndStrings);
     let mut functions = Vec::new();
@@ -70,7 +69,7 @@ fn measure_functions(source: &str) -> Vec<(String, usize, usize)> {
     functions
 }
 
-/// The offsets of a function's braces, given the end of its name.
+/// Returns the offsets of a function's opening and closing braces.
 fn find_body(code: &str, name_end: usize) -> Option<(usize, usize)> {
     let mut nesting = 0i32;
     let mut open = None;

@@ -1,9 +1,9 @@
-//! Keeps the whole repository in order: lengths, headers, modules, layers, links, names.
+//! Repository-wide checks of lengths, headers, modules, layers, links and names.
 //!
-//! Promises: every rule of docs/style.md that a machine can judge is judged here, a finding names
-//! file and line, and no check passes because it found nothing to look at. Writes only generated lists,
-//! with `CASTOR_BLESS=1`; needs no network and no other program.
-//! Does not judge what clippy and rustfmt already do.
+//! They enforce the rules of docs/style.md that can be automated and that clippy and rustfmt do not
+//! cover. Each finding names a file and line, and a check fails if it finds nothing to inspect. The
+//! checks need no network or external programs, and write only the generated lists, with
+//! `CASTOR_BLESS=1`.
 
 #![allow(
     clippy::expect_used,

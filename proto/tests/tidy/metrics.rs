@@ -1,6 +1,8 @@
-//! Reads the metrics from their declarations, in which the name is directly followed by the help text.
+//! Extracts the metrics from their declarations in the source, where the help text directly follows
+//! the name.
 //!
-//! Does not ask a running node, which omits the metrics of unused features. `node/tests/node` checks the result against one.
+//! A running node would omit the metrics of unused features. `node/tests/node` checks the result
+//! against one.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use crate::generated::{GeneratedParts, add_row};
 use crate::layers::is_crate;
 use crate::source::{BlankMode, Repository, blank, string_literals};
 
-/// The row of each metric in the reference, by name.
+/// Returns the reference table row of each metric, by name.
 pub(crate) fn find_declared(repository: &Repository) -> BTreeMap<String, String> {
     let mut rows = BTreeMap::new();
     for file in repository.rust_files() {
@@ -46,7 +48,8 @@ pub(crate) fn find_declared(repository: &Repository) -> BTreeMap<String, String>
     rows
 }
 
-/// The name of a part is a list of prefixes. A metric goes to the part with its longest prefix.
+/// Each part is named by a list of prefixes. A metric goes in the part with the longest matching
+/// prefix.
 pub(crate) fn render_tables(repository: &Repository, names: &[&str]) -> GeneratedParts {
     let mut parts = GeneratedParts::new();
     for (name, row) in find_declared(repository) {
@@ -61,7 +64,8 @@ pub(crate) fn render_tables(repository: &Repository, names: &[&str]) -> Generate
     parts
 }
 
-/// The labels in braces. They follow the help text or its `Opts`, or stand in the local function that is called.
+/// Returns the label names in braces. They follow the help text or its `Opts`, or are in the local
+/// helper function that is called.
 fn find_labels(before: &str, callee: &str, after: &str) -> Option<String> {
     fn first_list(code: &str) -> Option<&str> {
         code.split_once("&[")?.1.split(']').next()

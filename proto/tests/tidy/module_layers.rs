@@ -1,10 +1,11 @@
-//! Rooms of a crate: who imports whom, where a crate has more than one subject. Between crates, cargo and `layers` see to it.
+//! Checks the layering of top-level modules in crates that cover several subjects. Dependencies
+//! between crates are checked by `layers`.
 
 use std::collections::BTreeSet;
 
 use crate::source::{BlankMode, Repository, SourceFile, blank, line_of};
 
-/// The floors of a crate, top first. A room may import rooms of lower floors, never its neighbours.
+/// The layers of each crate, highest first. A module may import only from lower layers.
 const MODULE_LAYERS: [(&str, &[&[&str]]); 3] = [
     (
         "node/cluster/src/",
@@ -35,7 +36,6 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     findings.into_iter().collect()
 }
 
-/// The first folder below the sources of a crate, or the name of a file there.
 fn top_level_module(relative: &str) -> &str {
     let first = relative.split('/').next();
     first.unwrap_or(relative).trim_end_matches(".rs")
@@ -63,7 +63,7 @@ fn check_file(file: &SourceFile) -> Vec<String> {
     let mut findings = Vec::new();
     for (offset, import) in crate_imports(&code) {
         let target = import.split("::").next().unwrap_or_default();
-        // Names that are no room are items of lib.rs.
+        // A name that is in no layer is an item of `lib.rs`.
         if target != module
             && let Some(other) = layer_of(target)
             && other <= layer
@@ -78,7 +78,7 @@ fn check_file(file: &SourceFile) -> Vec<String> {
     findings
 }
 
-/// What follows each `crate::`, groups taken apart.
+/// Returns the offset and path of each `crate::` reference, with groups expanded.
 fn crate_imports(code: &str) -> Vec<(usize, String)> {
     let mut paths = Vec::new();
     for (offset, matched) in code.match_indices("crate::") {
@@ -90,7 +90,7 @@ fn crate_imports(code: &str) -> Vec<(usize, String)> {
     paths
 }
 
-/// The one or more paths that begin here, plain ones cut to two segments.
+/// Returns the paths at the start of `rest`, expanding groups. Plain paths are cut to two segments.
 pub(crate) fn expand_paths(rest: &str) -> Vec<String> {
     let Some(group) = rest.strip_prefix('{') else {
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | ':'));

@@ -1,4 +1,5 @@
-//! Files and modules: a header in each, none forgotten, one way to lay out a folder.
+//! Checks that every Rust file has a module doc, is reachable from a crate root, and follows the
+//! `mod.rs` layout.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,7 @@ pub(crate) fn check_reachable(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// Whether cargo itself finds the file.
+/// Returns whether Cargo discovers the file as a target.
 fn is_crate_root(file: &SourceFile) -> bool {
     let parts: Vec<&str> = file.path.split('/').collect();
     let tail = |n: usize| parts.len().checked_sub(n).map(|i| parts[i]);
@@ -61,7 +62,7 @@ fn is_crate_root(file: &SourceFile) -> bool {
     }
 }
 
-/// The `mod name;` lines of a file, each with the place that a `#[path = "…"]` above it names.
+/// Returns the name, line and `#[path]` value of each `mod name;` declaration.
 fn mod_declarations(source: &str) -> Vec<(String, usize, Option<String>)> {
     let code = blank(source, BlankMode::CommentsAndStrings);
     let mut declarations = Vec::new();
@@ -82,7 +83,7 @@ fn mod_declarations(source: &str) -> Vec<(String, usize, Option<String>)> {
     declarations
 }
 
-/// The file that a `#[path]` in the file at `from` means.
+/// Resolves a `#[path]` value relative to the file `from`.
 fn resolve_relative(from: &str, to: &str) -> Result<String, String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
@@ -95,7 +96,8 @@ fn resolve_relative(from: &str, to: &str) -> Result<String, String> {
     Ok(parts.join("/"))
 }
 
-/// The file a `mod name;` stands for, in the one form of the house.
+/// Returns the file for `mod name;`. Only crate roots and `mod.rs` may have child modules other
+/// than `tests`.
 fn locate_module(repository: &Repository, file: &SourceFile, name: &str) -> Result<String, String> {
     let (folder, last) = file.path.rsplit_once('/').unwrap_or(("", &file.path));
     let stem = last.trim_end_matches(".rs");

@@ -1,6 +1,7 @@
-//! The repository as text: a walk over its files, and Rust source with comments and strings blanked.
+//! Reads the text files of the repository, and blanks out comments and strings in Rust source.
 //!
-//! Promises: line numbers survive blanking. Does not parse Rust; it knows only what hides a brace.
+//! Blanking preserves line numbers. This is not a full lexer: it recognizes only the tokens that
+//! can contain a brace.
 
 use std::fs;
 use std::ops::Range;
@@ -14,13 +15,13 @@ pub(crate) struct SourceFile {
 }
 
 impl SourceFile {
-    /// Whether it is compiled into a program, rather than a test, bench or example.
+    /// Returns whether the file is production code, rather than a test, benchmark or example.
     pub(crate) fn is_production(&self) -> bool {
         let test_file = self.path.ends_with("/tests.rs");
         self.path.contains("/src/") && !self.path.contains("/tests/") && !test_file
     }
 
-    /// The lines above the unit tests.
+    /// Returns the text before the unit tests.
     pub(crate) fn production_text(&self) -> &str {
         let tests = ["\n#[cfg(test)]", "\n#[cfg(all(test,"];
         let end = tests
@@ -60,19 +61,17 @@ impl Repository {
         Self { root, files }
     }
 
-    /// Every file whose path satisfies `wanted`; panics when there is none.
+    /// Returns the files that match `predicate`. Panics if there are none.
     pub(crate) fn files(&self, predicate: impl Fn(&SourceFile) -> bool) -> Vec<&SourceFile> {
         let matching: Vec<&SourceFile> = self.files.iter().filter(|f| predicate(f)).collect();
         assert!(!matching.is_empty(), "this check found no file to look at");
         matching
     }
 
-    /// Every Rust file.
     pub(crate) fn rust_files(&self) -> Vec<&SourceFile> {
         self.files(|f| f.path.ends_with(".rs"))
     }
 
-    /// The file at exactly this path.
     pub(crate) fn get(&self, path: &str) -> Option<&SourceFile> {
         self.files.iter().find(|f| f.path == path)
     }
@@ -81,7 +80,7 @@ impl Repository {
         fs::write(self.root.join(path), text).expect("a writable file");
     }
 
-    /// Whether a file or folder of any kind is there.
+    /// Returns whether any file or directory exists at `path`.
     pub(crate) fn exists(&self, path: &str) -> bool {
         self.root.join(path).exists()
     }
@@ -124,14 +123,14 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<SourceFile>) {
     }
 }
 
-/// What `blank` hides.
+/// What `blank` replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BlankMode {
     Comments,
     CommentsAndStrings,
 }
 
-/// The source with comments (and strings) replaced by spaces, line for line.
+/// Replaces comments, and optionally strings, with spaces. Newlines are kept.
 pub(crate) fn blank(source: &str, mode: BlankMode) -> String {
     let bytes = source.as_bytes();
     let mut out = bytes.to_vec();
@@ -150,7 +149,7 @@ pub(crate) fn blank(source: &str, mode: BlankMode) -> String {
     String::from_utf8(out).expect("whole characters are blanked or kept")
 }
 
-/// The ordinary string literals of the source: the place of each, and its text with continued lines joined.
+/// Returns the range and text of each non-raw string literal, with continued lines joined.
 pub(crate) fn string_literals(source: &str) -> impl Iterator<Item = (Range<usize>, String)> {
     let mut offset = 0;
     std::iter::from_fn(move || {
@@ -167,7 +166,7 @@ pub(crate) fn string_literals(source: &str) -> impl Iterator<Item = (Range<usize
     })
 }
 
-/// The end of the token that starts at `at`, and whether it is to be hidden.
+/// Returns the end of the token at `offset`, and whether to blank it.
 fn scan_token(bytes: &[u8], offset: usize, mode: BlankMode) -> (usize, bool) {
     let rest = &bytes[offset..];
     if rest.starts_with(b"//") {
@@ -249,7 +248,7 @@ fn string_end(bytes: &[u8], start: usize) -> usize {
     bytes.len()
 }
 
-/// The end of a character literal; none when the quote starts a lifetime.
+/// Returns the end of a character literal, or `None` if the quote starts a lifetime.
 fn char_end(bytes: &[u8], start: usize) -> Option<usize> {
     if bytes.get(start + 1) == Some(&b'\\') {
         let close = bytes[start + 3..].iter().position(|b| *b == b'\'')?;
@@ -260,12 +259,12 @@ fn char_end(bytes: &[u8], start: usize) -> Option<usize> {
     (bytes.get(start + 1 + width) == Some(&b'\'')).then_some(start + width + 2)
 }
 
-/// The 1-based line of a byte offset.
+/// Returns the 1-based line of a byte offset.
 pub(crate) fn line_of(text: &str, offset: usize) -> usize {
     text[..offset].matches('\n').count() + 1
 }
 
-/// The words (identifiers and keywords) of blanked source, with their offsets.
+/// Returns the identifiers and keywords of blanked source, with their offsets.
 pub(crate) fn words(code: &str) -> impl Iterator<Item = (usize, &str)> {
     let bytes = code.as_bytes();
     let mut offset = 0;

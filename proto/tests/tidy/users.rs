@@ -1,8 +1,9 @@
-//! Only account sources and the readers of stored data turn text into a user. Rust's visibility cannot say that across crates.
+//! Checks that only account sources and decoders of stored data construct users. Rust's visibility
+//! rules cannot express this across crates.
 
 use crate::source::{Repository, SourceFile};
 
-/// Each item, and the files below `node` that may use it besides those of `castor-user`.
+/// Each restricted item, with the paths under `node` that may use it in addition to `castor-user`.
 const RESTRICTED: [(&str, &[&str]); 4] = [
     (
         "UserName::from_source",

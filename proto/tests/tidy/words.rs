@@ -1,8 +1,8 @@
-//! Words that do not belong in a finished repository: marks of unfinished work, one machine's paths.
+//! Finds markers of unfinished work, machine-specific paths, and lint exceptions without a reason.
 
 use crate::source::Repository;
 
-/// Put together at compile time, so that this file does not find itself.
+/// Built with `concat!` so that this file does not match itself.
 const UNFINISHED_MARKERS: [&str; 6] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
@@ -43,7 +43,8 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     findings
 }
 
-/// Whether an absolute path that starts so is in the line; `example.org/x/` holds none.
+/// Returns whether `line` has an absolute path that starts with `path`. The path of a URL does not
+/// match.
 fn contains_absolute_path(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(offset, _)| {
         let before = line[..offset].chars().next_back();

@@ -1,9 +1,9 @@
-//! The immutable body of a ticket.
+//! Fuzzes the decoder of ticket bodies.
 
 use castor_proto::limits::MAX_DECODE_BYTES;
 use castor_proto::ticket::TicketBody;
 
-/// Bytes of one body.
+/// Decodes `bytes` as one body.
 pub fn body(bytes: &[u8]) {
     let max_bytes = 4 * MAX_DECODE_BYTES + 64 * bytes.len();
     let Ok(body) = super::within(max_bytes, || TicketBody::decode(bytes)) else {

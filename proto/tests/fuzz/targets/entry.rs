@@ -1,10 +1,10 @@
-//! Deltas: two entries of one ticket, decoded and joined.
+//! Fuzzes the decoding and joining of two entries of one ticket.
 
 use castor_proto::codec;
 use castor_proto::delta::Entry;
 use castor_proto::limits::MAX_DECODE_BYTES;
 
-/// The first byte says where the second entry begins, in sixteenths of the rest.
+/// The first byte gives the start of the second entry, in sixteenths of the remaining input.
 pub fn entry(bytes: &[u8]) {
     let Some((split, rest)) = bytes.split_first() else {
         return;
@@ -30,7 +30,7 @@ pub fn entry(bytes: &[u8]) {
     );
 }
 
-/// Rule 13, for entries that a peer may send.
+/// Checks rule 13 for any valid entries.
 fn assert_join_laws(first: &Entry, second: &Entry) {
     let mut forward = first.clone();
     forward.join(second);

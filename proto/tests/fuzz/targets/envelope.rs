@@ -1,4 +1,4 @@
-//! Sealed, signed envelopes: what arrives before anything is decrypted.
+//! Fuzzes the opening of envelopes, which parses unauthenticated input.
 
 use castor_proto::hello::ClusterTag;
 use castor_proto::ids::{Incarnation, NodeName};
@@ -8,12 +8,12 @@ use castor_proto::seal::{
 };
 use castor_proto::version::WireVersion;
 
-/// The one envelope of these keys that anybody but the sender has: kept with the wire's golden bytes.
+/// The golden envelope, which is the only valid one for these keys that the fuzzer can know.
 const GENUINE: &[u8] = include_bytes!("../../../testdata/v2/envelope.bin");
 const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
                     AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
 
-/// No bytes open but the genuine ones; as a payload, any bytes survive.
+/// Asserts that only the golden envelope opens, and that any payload survives a round trip.
 pub fn envelope(bytes: &[u8]) {
     let ring = KeyRing::parse(RING).expect("a ring");
     let signer = NodeSigner::from_seed(&[7; 32]).expect("a key");

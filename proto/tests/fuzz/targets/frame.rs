@@ -1,8 +1,8 @@
-//! Frames put together from a stream that comes in pieces.
+//! Fuzzes the frame decoder with a chunked stream.
 
 use castor_proto::frame::{FrameDecoder, encode};
 
-/// The first byte is the size of the pieces, the rest the stream.
+/// The first byte is the chunk size, and the rest is the stream.
 pub fn frame(bytes: &[u8]) {
     let Some((size, stream)) = bytes.split_first() else {
         return;

@@ -1,11 +1,11 @@
-//! The first words on a link, both ways.
+//! Fuzzes the decoders of the link handshake.
 
 use castor_proto::codec::{self, Decode, Encode};
 use castor_proto::hello::{Hello, HelloResponse};
 use castor_proto::limits::{MAX_ADDRESS_BYTES, MAX_DECODE_BYTES, MAX_HELLO_BYTES, MAX_RING_KEYS};
 use castor_proto::version::VersionRange;
 
-/// Bytes of a hello, and of the answer to one.
+/// Decodes `bytes` both as a hello and as its response.
 pub fn hello(bytes: &[u8]) {
     let bytes = &bytes[..bytes.len().min(MAX_HELLO_BYTES)];
     if let Some(hello) = round_trip::<Hello>(bytes) {

@@ -1,8 +1,8 @@
-//! The key ring's file.
+//! Fuzzes the key ring parser.
 
 use castor_proto::seal::KeyRing;
 
-/// The text of a key file.
+/// Parses `bytes` as a key file.
 pub fn keyring(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

@@ -1,14 +1,14 @@
-//! A bound on what a decoder may hold in memory at once. Every crate with fuzz targets uses this file.
+//! Limits the peak memory use of a decoder. All crates with fuzz targets share this file.
 
 use peak_alloc::PeakAlloc;
 
-/// A target: asserts something of the decoder of its name.
+/// A fuzz target, which panics if an assertion about its decoder fails.
 pub type Target = fn(&[u8]);
 
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// Does some work and asserts that it never held more than `most` bytes more than before.
+/// Runs `work`, and asserts that memory use never grows by more than `max_bytes`.
 pub fn within<T>(max_bytes: usize, work: impl FnOnce() -> T) -> T {
     MEMORY.reset_peak_usage();
     let before = MEMORY.current_usage();

@@ -1,13 +1,13 @@
-//! What engines say to each other, after decryption: the content of an envelope.
+//! Fuzzes the decoder of peer messages.
 
 use castor_proto::codec;
 use castor_proto::limits::MAX_DECODE_BYTES;
 use castor_proto::message::PeerMessage;
 
-/// Bytes of one envelope.
+/// Decodes `bytes` as the decrypted payload of an envelope.
 pub fn messages(bytes: &[u8]) {
-    // One length may ask for DECODE_MAX, and lengths nest three deep; what is there in full takes up
-    // to 64 times its encoded size (an empty text is one byte on the wire, a reference in memory).
+    // Each length may allocate `MAX_DECODE_BYTES`, and lengths nest three deep. Decoded data takes
+    // up to 64 times its encoded size, because an empty string is only one byte on the wire.
     let max_bytes = 4 * MAX_DECODE_BYTES + 64 * bytes.len();
     let decoded = super::within(max_bytes, || codec::decode::<Vec<PeerMessage>>(bytes));
     let Ok(messages) = decoded else {

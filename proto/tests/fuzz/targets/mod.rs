@@ -1,8 +1,8 @@
-//! What is asserted of every decoder of the wire, as plain functions of some bytes.
+//! The fuzz targets for the wire decoders, as plain functions.
 //!
-//! libFuzzer calls them with bytes of its own making (`make fuzz`), [`super`] with the kept ones.
-//! Each asserts that the decoder does not panic, that its memory is bounded, and that what it
-//! accepts survives being written and read again.
+//! libFuzzer calls them with generated input (`make fuzz`), and [`super`] with the saved corpus.
+//! Each asserts that the decoder does not panic, that its memory use is bounded, and that accepted
+//! input survives a round trip.
 
 mod body;
 mod entry;
@@ -28,7 +28,7 @@ pub use names::names;
 pub use sealed::sealed;
 pub use ticket_id::ticket_id;
 
-/// Every target by the name of its corpus.
+/// All targets, by corpus name.
 pub const ALL: [(&str, Target); 10] = [
     ("body", body),
     ("entry", entry),

@@ -1,8 +1,8 @@
-//! Node names and incarnations: texts that gossip carries.
+//! Fuzzes the parsers of node names and incarnations, which arrive by gossip.
 
 use castor_proto::ids::{Incarnation, NodeName};
 
-/// A text that a peer gives for its name or its incarnation.
+/// Parses `bytes` both as a node name and as an incarnation.
 pub fn names(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

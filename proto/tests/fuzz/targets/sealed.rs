@@ -1,4 +1,4 @@
-//! Sealed values: what a browser sends back as a cookie or in a hidden input.
+//! Fuzzes sealed values, which browsers return in cookies and hidden form fields.
 
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::seal::{KeyPurpose, KeyRing, base64url};
@@ -7,7 +7,7 @@ const GENUINE: &[u8] = include_bytes!("../../../testdata/v1/sealed_cookie.bin");
 const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
                     AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
 
-/// Once as text, once as the bytes behind the text.
+/// Parses `bytes` both as base64url text and in binary form.
 pub fn sealed(bytes: &[u8]) {
     let ring = KeyRing::parse(RING).expect("a ring");
     let max_bytes = 4 * bytes.len() + 4_096;

@@ -1,8 +1,8 @@
-//! Ticket ids, as browsers and applications present them.
+//! Fuzzes the parser of ticket ids, which come from browsers and services.
 
 use castor_proto::ticket::TicketId;
 
-/// A text that somebody presents as a ticket.
+/// Parses `bytes` as a ticket id.
 pub fn ticket_id(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
