@@ -1,4 +1,4 @@
-//! What it costs to write an answer: the login page from its template, and a validation in each format.
+//! Benchmarks the rendering of the login page, and of a validation response in each format.
 //!
 //! `cargo bench -p castor-node --bench rendering`
 
@@ -19,7 +19,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn login_page(failure: Option<LoginFailure>) -> Page {
     Page::Login(Box::new(LoginPage {
-        // As long as a sealed login flow.
+        // The same length as a sealed login flow.
         execution: "abcDEF0123456789".repeat(16),
         action: "login?service=https%3A%2F%2Fapp.example.org%2Flogin%2Fcas".into(),
         failure,

@@ -1,8 +1,9 @@
-//! What it costs to find the definition of a URL, with ten definitions and with a thousand.
+//! Benchmarks the lookup of a URL's service definition among ten definitions and among a thousand.
 //!
-//! `cargo bench -p castor-node --bench services -- [DEFINITIONS]` (default 1,000). Both sets are
-//! measured in turns, so that whatever else the machine does meets both; a line says the median of the
-//! rounds for each kind of URL. Exits 1 when a set costs more than twice as much as ten definitions.
+//! `cargo bench -p castor-node --bench services -- [DEFINITIONS]` (default 1,000). The two
+//! registries are measured alternately, so that background load affects both equally. The output
+//! has the median of the rounds for each kind of URL. Exits with 1 if the large registry is more
+//! than twice as slow.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout)]
 
@@ -15,14 +16,12 @@ use castor_util::clock;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Rounds of which the median counts.
+/// The median of these rounds is reported.
 const ROUNDS: usize = 41;
-/// Searches in a round.
 const SEARCHES_PER_ROUND: usize = 2_000;
-/// How much more many definitions may cost.
+/// How much slower the large registry may be.
 const MAX_RATIO: f64 = 2.0;
 
-/// One definition of the kinds that institutions have.
 fn definition(id: u64, order: u64, pattern: &str) -> RegisteredService {
     let text = serde_json::json!({
         "@class": "org.apereo.cas.services.CasRegisteredService",
@@ -53,7 +52,7 @@ fn build_registry(count: u64) -> (RegistrySnapshot, f64) {
     (snapshot, started_at.elapsed().as_secs_f64() * 1e3)
 }
 
-/// URLs of a kind, spread over a set.
+/// Returns URLs of one kind, spread over a registry of `count` definitions.
 fn urls(kind: &str, count: u64) -> Vec<String> {
     let url_for = |n: u64| match kind {
         "one of the definitions" => match n % 5 {
@@ -63,14 +62,14 @@ fn urls(kind: &str, count: u64) -> Vec<String> {
         "the last, for all" => format!("https://host{n}.example.edu/start?lang=en"),
         _ => format!("https://host{n}.elsewhere.org/start?lang=en"),
     };
-    // Every kind of pattern equally often, in every set.
+    // Use each kind of pattern equally often, regardless of the registry's size.
     let rounds = (count - 1) / 5;
     (0..50)
         .map(|index| url_for(index * rounds / 50 * 5 + index % 5))
         .collect()
 }
 
-/// Nanoseconds of one search.
+/// Returns the mean time of one search in nanoseconds.
 fn time_round(snapshot: &RegistrySnapshot, urls: &[String]) -> f64 {
     let started_at = clock::monotonic();
     for index in 0..SEARCHES_PER_ROUND {

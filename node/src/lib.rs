@@ -1,8 +1,8 @@
 //! The Castor SSO server.
 //!
-//! - [`app`]: connects all other modules
-//! - [`serve`]: `castor serve`, from the configuration to the last signal
-//! - [`routes`]: the table of all paths
+//! - [`app`] wires all components together.
+//! - [`serve`] implements `castor serve`, from loading the configuration to shutdown.
+//! - [`routes`] lists all HTTP paths.
 
 pub mod app;
 pub mod routes;

@@ -1,4 +1,4 @@
-//! The program `castor`.
+//! The `castor` binary.
 
 use castor_commands::EntryPoints;
 

@@ -1,7 +1,7 @@
-//! The table of all paths on the listener for people and applications.
+//! The routes of the public listener.
 //!
-//! An unknown path is looked up a second time in its usual spelling ([`canonicalize`]). Known paths are not slowed down by
-//! that.
+//! An unknown path is normalized with [`canonicalize`] and routed a second time, so known paths pay
+//! nothing for normalization.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use castor_sso::sign_in::request::{PathRewritten, not_found, request_middleware}
 use castor_sso::sign_in::{Sso, assets, login};
 use castor_web::paths::{ASSETS, LOGIN, canonicalize};
 
-/// The router of the CAS listener. `others` has the pages for operators and the endpoints of the protocols,
-/// `probes` the health paths for proxies.
+/// Builds the router of the public listener. `extra` has the protocol endpoints and the operator
+/// pages, and `probes` the health checks for proxies.
 pub fn router(
     sso: &Arc<Sso>,
     metrics: RequestMetrics,
@@ -35,7 +35,7 @@ pub fn router(
     let prefix = sso.prefix();
     let prefixed = |path: &str| format!("{prefix}{path}");
     let login_page = format!("{prefix}{LOGIN}");
-    // Keeps the query, because it may name the application that the person wants to open.
+    // Keep the query, because it may name the service that the user wants to open.
     let home = move |RawQuery(query): RawQuery| {
         let target = match query.filter(|query| !query.is_empty()) {
             Some(query) => format!("{login_page}?{query}"),
@@ -78,7 +78,7 @@ pub fn router(
     })
 }
 
-/// What all routes but the probes have in common.
+/// The state for all routes except the probes.
 #[derive(Clone)]
 struct MiddlewareState {
     sso: Arc<Sso>,
@@ -120,8 +120,8 @@ fn is_untrusted_plain_http(sso: &Sso, request: &Request) -> bool {
     })
 }
 
-/// The request with its path in the usual spelling, if there is one. The login form is accepted only at the exact path,
-/// because proxies limit the number of sign-ins there.
+/// Normalizes a request's path. The login form is accepted only at its exact path, because proxies
+/// rate-limit logins there.
 fn normalize_request(prefix: &str, mut request: Request) -> Request {
     let uri = request.uri();
     let Some(path) = canonicalize(prefix, uri.path()) else {

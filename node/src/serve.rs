@@ -14,7 +14,7 @@ use castor_preflight::problem::StartupProblem;
 use castor_preflight::{self as preflight, problem};
 use castor_util::clock::{Clock, Rng};
 
-/// Waits before a second look at files with a mistake: somebody may be writing them.
+/// Waits before rechecking invalid files, which may still be being written.
 #[expect(
     clippy::disallowed_methods,
     reason = "nothing tells when a file is complete"
@@ -23,7 +23,8 @@ fn pause_before_retry() {
     std::thread::sleep(Duration::from_secs(1));
 }
 
-/// A service manager does not start a node again after exit code 2. So it is only for what a person has to mend.
+/// A service manager does not restart a node after exit code 2, so that code is used only for
+/// problems that need an operator.
 fn startup_failure(problems: &[StartupProblem]) -> CommandError {
     let message = problem::format_lines(problems);
     match problems.iter().all(|problem| problem.transient) {
@@ -32,13 +33,12 @@ fn startup_failure(problems: &[StartupProblem]) -> CommandError {
     }
 }
 
-/// How long a node that exits waits for its last log lines.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs one node until it gets SIGTERM.
+/// Runs one node until it receives SIGTERM.
 ///
 /// # Errors
-/// Why it did not start, or how it ended.
+/// Fails if the node cannot start or stops unexpectedly.
 pub fn run(sources: ConfigSources) -> CommandResult {
     let loaded = config::load(&sources);
     let loaded = loaded.map_err(|error| startup_failure(&problem::from_config_error(&error)))?;
@@ -46,7 +46,7 @@ pub fn run(sources: ConfigSources) -> CommandResult {
     let logging = logging::start(&loaded.config.log).context("logging")?;
     let result = serve(loaded, logging.clone());
     match (logging.queue().drain(LOG_FLUSH_TIMEOUT), result) {
-        // The reason cannot be printed either, and the service manager must see the exit.
+        // The log output is blocked, so printing the error would hang. Keep only the exit code.
         (false, Err(CommandError::Usage(_))) => Err(CommandError::Usage(String::new())),
         (false, Err(_)) => Err(CommandError::Failed(anyhow::anyhow!(""))),
         (_, result) => result,
@@ -68,7 +68,7 @@ fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
     runtime.worker_threads(MemoryBudget::for_process(&inputs.loaded.config).request_threads);
     let runtime = runtime.enable_all().build().context("the runtime")?;
     let result = runtime.block_on(async {
-        // Taken first, because a signal during the start must not kill a node that has already
+        // Install the handlers first, so that a signal during startup cannot kill a node that has
         // bound its ports.
         let signals = Signals::listen().map_err(|error| {
             AppError::Failed(format!("cannot install signal handlers: {error}"))
@@ -84,9 +84,9 @@ fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
     })
 }
 
-/// Switches off huge pages, which some kernels use unasked. For each of them the kernel moves other pages
-/// away and clears 2 MiB: an empty node that filled itself spent a third of its time on that, and used a
-/// seventh more memory.
+/// Disables transparent huge pages, which some kernels use by default. For each one, the kernel
+/// compacts memory and zeroes 2 MiB. That took a third of a node's bootstrap time, and a seventh
+/// more memory.
 fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "cannot switch off huge pages");

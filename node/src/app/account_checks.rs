@@ -1,8 +1,9 @@
-//! Ends the sessions of people who are disabled in their directory or database, or missing from it.
+//! Ends the sessions of users who were disabled in, or removed from, their directory or database.
 //!
-//! Each node checks its share of the signed-in people, all of them within `absent_after`. A missing person stays signed in
-//! while the directory does not answer, returns nobody, or misses many people at once, because then the directory itself
-//! has a problem. After it has refused the account of the node, nobody is looked for, because that could lock the account.
+//! Each node checks its share of the logged-in users within `absent_after`. A missing user stays
+//! logged in if the source is down, returns no users or lacks many at once, because that indicates
+//! a fault in the source. Checks pause after a directory has rejected the service account, because
+//! retries could lock it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,9 +25,9 @@ use castor_operators::admin::{Actor, Admin, MAX_SESSION_LIMIT, SessionFilter};
 use castor_user::{AccountId, User};
 use castor_util::mass_removal::is_plausible_removal;
 
-/// Longest time before the second look for a missing user.
+/// The longest delay before a missing user is looked up again.
 const MAX_RECHECK_DELAY: Duration = Duration::from_secs(30);
-/// Look-ups that may fail before the directory counts as silent.
+/// After more failures, the source is considered down.
 const MAX_LOOKUP_FAILURES: usize = 5;
 
 /// The names of logged-in users, each with the account ids that its sessions have recorded.
@@ -39,7 +40,7 @@ enum AccountSource<'a> {
     Database(&'a SqlAuthenticator),
 }
 
-/// What a source says of one user.
+/// The state of one user in a source.
 enum AccountPresence {
     Active(AccountId),
     Disabled,
@@ -56,7 +57,7 @@ impl AccountSource<'_> {
 
     async fn find(self, name: &str) -> Result<AccountPresence, String> {
         match self {
-            // By the attribute `user_name`, because the name that users type may be another attribute.
+            // Search by the `user_name` attribute, because users may log in with a different one.
             Self::Directory(handler) => match handler
                 .directory()
                 .find_by_attribute(handler.name_attribute(), Some(name))
@@ -83,7 +84,8 @@ impl AccountSource<'_> {
         }
     }
 
-    /// Whether it has any user. The query of a database cannot ask that, so a table that is being reloaded logs nobody out.
+    /// Returns whether the source has any user. A database's query cannot determine that, so this
+    /// is false, and reloading a table logs no one out.
     async fn has_users(self) -> bool {
         let Self::Directory(handler) = self else {
             return false;
@@ -96,7 +98,7 @@ impl AccountSource<'_> {
     }
 }
 
-/// Checks the users of each database as long as the node runs.
+/// Starts one checking task per database.
 pub(super) fn spawn_database_checks(
     databases: &[Arc<SqlAuthenticator>],
     admin: &Admin,
@@ -134,8 +136,8 @@ async fn watch_database(
     }
 }
 
-/// Checks the people of all directories as long as the node runs, also of those that a reload brings. Notes in `troubles` what is
-/// wrong with a directory.
+/// Runs one checking task per directory, including those added by a reload. Faults are reported to
+/// `problems`.
 pub(super) fn spawn_directory_checks(
     mut directories: watch::Receiver<Arc<[Arc<LdapAuthenticator>]>>,
     admin: Admin,
@@ -178,7 +180,8 @@ async fn watch_directory(
     problems: SourceProblems,
 ) {
     let (connection, accounts) = (problems.new_slot(), problems.new_slot());
-    // A directory may find single people, and refuse to show just anybody.
+    // Run both concurrently, because a directory may find individual users but refuse the probe's
+    // wildcard search.
     tokio::join!(
         connection.wait_until_usable(&directory),
         poll_directory(&directory, &admin, &handle, &accounts)
@@ -191,9 +194,9 @@ async fn poll_directory(
     handle: &ReplicationHandle,
     problem: &ProblemSlot,
 ) {
-    // The two looks take time as well, so the pause is shorter than `absent_after`.
+    // The two scans also take time, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
-    // Where only people themselves can read their entries, the node cannot look for them later.
+    // Accounts cannot be checked if only their users can read them.
     while directory.directory().can_search() {
         sleep(pause).await;
         if directory.may_poll() {
@@ -228,7 +231,7 @@ async fn check_once(
     end_sessions(admin, source.name(), removed).await;
 }
 
-/// This node's share of the people who signed in with a directory.
+/// Returns this node's share of the users who logged in through `handler`.
 async fn local_share_of_users(handle: &ReplicationHandle, handler: &str) -> LoggedInUsers {
     let Ok(status) = handle.status().await else {
         return LoggedInUsers::new();
@@ -264,8 +267,8 @@ async fn local_share_of_users(handle: &ReplicationHandle, handler: &str) -> Logg
     users
 }
 
-/// The people who are disabled or missing in two looks with a pause between them. If more are missing than can have left, the
-/// missing ones do not count.
+/// Returns the users who are disabled or missing in two consecutive scans. Missing users are
+/// ignored if there are implausibly many.
 async fn find_deprovisioned(
     source: AccountSource<'_>,
     users: &LoggedInUsers,
@@ -301,7 +304,7 @@ async fn find_deprovisioned(
     if suspects.is_empty() {
         return suspects;
     }
-    // Tells whether the directory still shows people.
+    // Include an active user, to verify that the source still returns users.
     suspects.extend(first.active_user.clone());
     sleep(pause).await;
     let suspects = users.iter().filter(|(name, _)| suspects.contains(*name));
@@ -319,18 +322,18 @@ async fn find_deprovisioned(
     removed
 }
 
-/// What a directory has said about some people.
+/// The result of looking up a set of users.
 #[derive(Default)]
 struct AccountScan {
     disabled: BTreeSet<String>,
     missing: BTreeSet<String>,
-    /// One of the others.
+    /// Any one user who was found active.
     active_user: Option<String>,
-    /// Whether it shows people at all, so that somebody can be missing.
+    /// Whether the source returns users at all. If not, `missing` is meaningless.
     has_users: bool,
 }
 
-/// Looks for people; `None` if the directory does not answer.
+/// Looks up each user. Returns `None` if the source is down.
 async fn scan_accounts(source: AccountSource<'_>, users: &LoggedInUsers) -> Option<AccountScan> {
     let mut scan = AccountScan::default();
     let mut failures = 0;
@@ -338,7 +341,7 @@ async fn scan_accounts(source: AccountSource<'_>, users: &LoggedInUsers) -> Opti
         match source.find(name).await {
             Ok(AccountPresence::Missing) => drop(scan.missing.insert(name.clone())),
             Ok(AccountPresence::Disabled) => drop(scan.disabled.insert(name.clone())),
-            // The name has a new owner.
+            // The name was reassigned to another account.
             Ok(AccountPresence::Active(AccountId::Known(id)))
                 if !ids.is_empty() && !ids.contains(&id) =>
             {
@@ -402,7 +405,7 @@ mod tests {
     use crate::app::directories::tests::mock_directory;
     use castor_ops::degraded::DegradedState;
 
-    /// Looks for people; returns who is absent, and what the status says.
+    /// Returns the deprovisioned users and the node's status message.
     async fn run_check(
         users: &[&str],
         respond: impl Fn(&str) -> Result<Option<bool>, u8> + Send + Sync + 'static,

@@ -1,7 +1,7 @@
-//! Puts changed directories and sources of attributes in force without a restart.
+//! Reloads directories and attribute sources without a restart.
 //!
-//! What has not changed stays, with its connections and what it remembers. If one of the others has a mistake, everything
-//! stays as it was.
+//! Unchanged ones keep their connections and caches. If a changed one has an error, the whole
+//! previous set stays in use.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ use castor_ops::outbound::OutboundClient;
 use castor_preflight::NodeInputs;
 use castor_upstream::rest::RestAuthenticator;
 
-/// The handlers and sources in force; cheap to clone.
+/// The active authentication handlers and attribute sources. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct AccountSources {
     users: Arc<FileAuthenticator>,
@@ -35,7 +35,7 @@ pub struct AccountSources {
     metrics: Registry,
 }
 
-/// Each directory and source with what it was made from.
+/// The open directories and sources, each with the settings that it was built from.
 #[derive(Debug)]
 struct OpenSources {
     directories: Vec<Configured<DirectoryConfig, LdapAuthenticator>>,
@@ -50,7 +50,7 @@ struct Configured<S, T> {
 }
 
 impl<S: Clone + PartialEq, T> Configured<S, T> {
-    /// Takes what was made from the same settings and files, or makes a new one.
+    /// Reuses the instance with the same settings and file contents, or opens a new one.
     fn reuse_or_open(
         previous: &[Self],
         settings: &S,
@@ -73,10 +73,10 @@ impl<S: Clone + PartialEq, T> Configured<S, T> {
 }
 
 impl AccountSources {
-    /// Begins with what was checked.
+    /// Starts with the sources that preflight has opened.
     ///
     /// # Errors
-    /// `authn.rest.url` cannot be called.
+    /// Fails if `authn.rest.url` is invalid.
     pub(super) fn new(
         inputs: &NodeInputs,
         outbound: &OutboundClient,
@@ -128,11 +128,12 @@ impl AccountSources {
         self.handlers.replace(handlers);
     }
 
-    /// Puts the directories and sources of this configuration in force. Sign-ins under way end with the earlier ones.
+    /// Switches to the directories and sources of `authn`. Logins in progress finish with the old
+    /// ones.
     ///
     /// # Errors
-    /// What is wrong with one of them; nothing changes then. Or what is wrong with a file of people's attributes, whose earlier
-    /// content stays.
+    /// If one cannot be opened, nothing changes. If an attribute file is invalid, only that file
+    /// keeps its old content.
     pub(super) fn reload(&self, authn: &AuthnConfig) -> Result<(), String> {
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let directories = authn.ldap.0.iter().map(|settings| {
@@ -186,7 +187,7 @@ impl AccountSources {
         }
     }
 
-    /// Shows the metrics of the new connections instead of the earlier ones.
+    /// Replaces the metrics of removed sources with those of added ones.
     fn update_metrics(&self, old: &SourceLists, current: &SourceLists) {
         let removed = metrics_only_in(old, current).into_iter();
         let added = metrics_only_in(current, old).into_iter();
@@ -199,7 +200,7 @@ impl AccountSources {
     }
 }
 
-/// Whether directories can replace the earlier ones: a slip in a file must not shut out everybody. Blocking.
+/// Probes new directories before they are used, so that a typo cannot lock out all users. Blocking.
 fn probe_new_directories(
     old: &[Configured<DirectoryConfig, LdapAuthenticator>],
     current: &[Configured<DirectoryConfig, LdapAuthenticator>],
@@ -238,7 +239,7 @@ fn same_instances<T>(left: &[Arc<T>], right: &[Arc<T>]) -> bool {
             .all(|(left, right)| Arc::ptr_eq(left, right))
 }
 
-/// The metrics of the directories and sources that are in the first lists only.
+/// Returns the metrics of the sources that are in `lists` but not in `excluded`.
 fn metrics_only_in(lists: &SourceLists, excluded: &SourceLists) -> Vec<Box<dyn Collector>> {
     let directories = lists.0.iter().filter(|item| !contains(&excluded.0, item));
     let sources = lists.1.iter().filter(|item| !contains(&excluded.1, item));
@@ -252,13 +253,14 @@ fn contains<T>(list: &[Arc<T>], target: &Arc<T>) -> bool {
     list.iter().any(|item| Arc::ptr_eq(item, target))
 }
 
-/// The files whose content a directory keeps.
+/// Returns the files that a directory reads when it is opened.
 fn directory_files(directory: &DirectoryConfig) -> Vec<PathBuf> {
     let files = [&directory.ca_file, &directory.bind_password_file];
     files.into_iter().flatten().cloned().collect()
 }
 
-/// The same for a source. A file with people is read again by itself.
+/// Returns the files that a source reads when it is opened. An attribute file is reloaded
+/// separately.
 fn source_files(source: &AttributeSource) -> Vec<PathBuf> {
     let secrets = [&source.ca_file, &source.password_file];
     let directory = source
@@ -273,7 +275,7 @@ fn source_files(source: &AttributeSource) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Every file that directories and sources are made from.
+/// Returns all files that directories and sources depend on.
 pub(super) fn watched_files(authn: &AuthnConfig) -> Vec<PathBuf> {
     let directories = authn.ldap.0.iter().flat_map(directory_files);
     let sources = authn.attributes.0.iter();

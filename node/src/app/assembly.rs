@@ -1,5 +1,5 @@
-//! Puts a node together around a running replica, without sockets and signals. The program, the tests, the fuzz targets and
-//! the simulated network all do it here.
+//! Assembles a node around a running replica, without sockets or signals. The server, the tests,
+//! the fuzz targets and the network simulation all use this.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use castor_ops::reload::Reloader;
 use castor_preflight::NodeInputs;
 use castor_util::clock;
 
-/// A node that nobody can reach yet.
+/// A fully wired node that is not listening yet.
 #[derive(Debug)]
 pub struct Assembly {
-    /// The parts that several modules share.
+    /// The shared components.
     pub shared: NodeComponents,
     /// The router of each listener.
     pub routers: Routers,
-    /// Everything that can change without a restart.
+    /// Applies the changes that need no restart.
     pub(super) reloader: Arc<Reloader>,
 }
 
 impl Assembly {
-    /// Connects the modules.
+    /// Wires the components together.
     ///
     /// # Errors
     ///
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
         let shared = NodeComponents::new(inputs, base)?;
         if shared.documents.is_some() {
@@ -52,8 +52,8 @@ impl Assembly {
         })
     }
 
-    /// Answers the other nodes, and starts the tasks that end the sessions of users who have left, tell the other nodes about
-    /// this one, take back the sessions that were kept over a stop, put changed documents in force, and keep its peaks.
+    /// Starts handling peer queries, and spawns the background tasks: account checks, diagnostics,
+    /// session restore, document updates and capacity recording.
     pub fn start_tasks(&self, inputs: &NodeInputs) -> Vec<JoinHandle<()>> {
         let Self {
             shared,
@@ -131,7 +131,7 @@ impl Assembly {
     }
 }
 
-/// Answers the peers from now on, and starts the tasks of a voter.
+/// Starts handling peer queries, and spawns the voter tasks.
 fn start_voting(shared: &NodeComponents) -> Vec<JoinHandle<()>> {
     let Some(queries) = shared.queries.clone() else {
         return Vec::new();

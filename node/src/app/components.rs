@@ -1,4 +1,4 @@
-//! The parts that several modules share.
+//! Builds the components that a node's modules share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,36 +30,36 @@ use castor_sso::slo::{self, SingleLogout, SloMetrics};
 use castor_upstream::Upstreams;
 use castor_util::clock::{Clock, Rng};
 
-/// The parts that several modules share.
+/// The components that a node's modules share.
 #[derive(Debug)]
 pub struct NodeComponents {
-    /// The configuration in force.
+    /// The current configuration.
     pub config: LiveConfig,
     /// The replica.
     pub handle: ReplicationHandle,
-    /// Its network; absent if that is simulated.
+    /// The replica's network. `None` in simulations.
     pub network: Option<Arc<NetworkHandle>>,
-    /// The certificate of the listener for people; absent if it serves plain HTTP.
+    /// The TLS acceptor of the public listener. `None` if it serves plain HTTP.
     pub tls: Option<TlsAcceptor>,
-    /// The handlers and sources of attributes in force.
+    /// The authentication handlers and attribute sources.
     pub accounts: AccountSources,
-    /// Other providers at which people sign in.
+    /// The external IdPs.
     pub upstreams: Upstreams,
-    /// Tickets.
+    /// The ticket registry.
     pub tickets: Tickets,
     /// The keys of the cluster.
     pub keys: KeyManager,
-    /// Stops all nodes together.
+    /// Coordinates a cluster shutdown.
     pub snapshots: SessionSnapshots,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
-    /// Every metric.
+    /// The Prometheus metrics.
     pub metrics: Metrics,
     /// The clock for certificates.
     pub clock: Clock,
     /// The source of random numbers.
     pub rng: Rng,
-    /// Calls to applications.
+    /// The HTTP client for requests to services.
     pub outbound: OutboundClient,
     /// The OpenID Connect provider.
     pub oidc: OidcServer,
@@ -67,38 +67,38 @@ pub struct NodeComponents {
     pub saml: SamlIdp,
     /// Sends logout requests.
     pub slo: SingleLogout,
-    /// What `castor doctor` asks.
+    /// Collects diagnostics for `castor doctor`.
     pub doctor: Doctor,
     /// The hourly peaks of this node; absent in the simulated network, which has no disk.
     pub recorder: Option<PeakRecorder>,
-    /// What is missing from the users file and the folder of definitions.
+    /// Tracks mass removals from the users file and the definitions folder.
     pub missing_entries: MissingEntryMonitor,
     /// The documents of the cluster; absent in the simulated network, which has no disk.
     pub documents: Option<Documents>,
-    /// Asks the other nodes; absent in the simulated network, which has no links for it.
+    /// Sends queries to peers. `None` in simulations, which have no links for them.
     pub queries: Option<PeerQueries>,
     /// The voter list; absent if it is fixed.
     pub voters: Option<VoterManager>,
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
-    /// The pauses between attempts to send a mail.
+    /// The delays between attempts to send an email.
     pub mail_pauses: &'static [Duration],
 }
 
-/// The parts that exist before the others.
+/// The components that the caller provides.
 #[derive(Debug)]
 pub struct BaseComponents {
     /// The replica.
     pub handle: ReplicationHandle,
-    /// Its network; absent if that is simulated.
+    /// The replica's network. `None` in simulations.
     pub network: Option<Arc<NetworkHandle>>,
     /// The documents on the disk; absent in the simulated network, which has no disk.
     pub stored: Option<LocalDocuments>,
     /// The stored voter list. Without it, the configured voters are fixed.
     pub voter_file: Option<VoterFile>,
-    /// The audit record.
+    /// The audit log.
     pub audit: Audit,
-    /// Every metric.
+    /// The Prometheus metrics.
     pub metrics: Metrics,
     /// The clock for certificates.
     pub clock: Clock,
@@ -106,16 +106,16 @@ pub struct BaseComponents {
     pub rng: Rng,
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
-    /// The pauses between attempts to send a mail.
+    /// The delays between attempts to send an email.
     pub mail_pauses: &'static [Duration],
 }
 
 impl NodeComponents {
-    /// Makes the remaining parts, and starts the tasks that send logout requests.
+    /// Builds the remaining components, and starts the tasks that send logout requests.
     ///
     /// # Errors
     ///
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub(super) fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
         let BaseComponents {
             handle,

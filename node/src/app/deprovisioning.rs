@@ -1,7 +1,9 @@
-//! Ends the sessions of people who were disabled, removed or replaced in the users file, and the passkeys of the removed ones.
+//! Ends the sessions of users who were disabled, removed or replaced in the users file, and deletes
+//! the passkeys of removed users.
 //!
-//! Each change is followed by further looks: a sign-in that was accepted just before the change starts its session just
-//! after it, and a missing name may come back with the rest of the file. The sessions end on every node.
+//! Each change is rechecked twice. A login accepted just before the change may start its session
+//! just after it, and a missing name may return with the rest of a partly written file. The
+//! sessions end on every node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,13 +20,13 @@ use castor_proto::ticket::{Payload, TicketBody, TicketKind};
 use castor_sso::factors::MfaManager;
 use castor_user::{User, UserName};
 
-/// Pauses between the looks: the first covers the time between a password check and the start of the session, the
-/// second the time for which a name may be missing.
+/// The first delay covers the time between a password check and the start of its session. The
+/// second is how long a name may be missing before it is considered removed.
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_secs(5), REMOVAL_GRACE_PERIOD];
-/// Pause before another attempt after sessions could not be ended, or while other requests end sessions.
+/// The pause before retrying when sessions could not be ended.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Ends these sessions as long as the node runs.
+/// Starts the task that watches the users file.
 pub(super) fn spawn(
     users: &Arc<FileAuthenticator>,
     (admin, factors): (Admin, Option<MfaManager>),
@@ -81,7 +83,7 @@ async fn watch_removed_users(
     }
 }
 
-/// Ends the sessions of users whose name has another `id` now.
+/// Ends the sessions of users whose name now has a different `id`.
 async fn watch_reassigned_names(
     admin: &Admin,
     users: &FileAuthenticator,
@@ -102,7 +104,7 @@ async fn watch_reassigned_names(
     }
 }
 
-/// The names and ids in sessions that do not belong together any more.
+/// Returns the (name, id) pairs in sessions that no longer match the users file.
 fn find_old_owners(
     handle: &ReplicationHandle,
     users: &FileAuthenticator,
@@ -126,7 +128,7 @@ fn find_old_owners(
     stale
 }
 
-/// Where the file has no ids, the passkey of somebody who was removed would open the account of the next one with this name.
+/// If the file has no ids, a removed user's passkey would unlock the next account with that name.
 async fn remove_passkeys(factors: Option<&MfaManager>, users: &FileAuthenticator) {
     let Some(factors) = factors else {
         return;

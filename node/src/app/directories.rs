@@ -1,7 +1,7 @@
-//! Tells the status of the node what is wrong with its directories.
+//! Reports problems with directories in the node's status.
 //!
-//! A reload tries out a new directory before it counts. When a node starts, there is no earlier one that could stay in force: it
-//! starts nevertheless, and is `degraded` until the directory answers.
+//! A reload probes a new directory before using it. At startup there is no previous directory to
+//! fall back on, so the node starts anyway, and is `degraded` until the directory responds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,19 +12,17 @@ use tokio::time::sleep;
 use castor_authn::ldap::LdapAuthenticator;
 use castor_ops::degraded::DegradedState;
 
-/// The subject in the status.
 const STATUS_KEY: &str = "directories";
-/// How long after a failure a directory is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is wrong with all directories; cheap to clone.
+/// The current problems of all account sources. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct SourceProblems {
     degraded: DegradedState,
     table: Arc<Mutex<ProblemTable>>,
 }
 
-/// What is wrong, by the number of the directory. A reload can bring another one with the same name.
+/// Messages are keyed by slot id, because a reload can add a directory with the same name.
 #[derive(Debug, Default)]
 struct ProblemTable {
     next_id: u64,
@@ -39,7 +37,6 @@ impl SourceProblems {
         }
     }
 
-    /// The place for one more directory.
     pub(super) fn new_slot(&self) -> ProblemSlot {
         let mut table = self.lock();
         table.next_id += 1;
@@ -54,7 +51,7 @@ impl SourceProblems {
     }
 }
 
-/// What is wrong with one directory, until this is dropped.
+/// Holds one problem of a source, and clears it when dropped.
 #[derive(Debug)]
 pub(super) struct ProblemSlot {
     problems: SourceProblems,
@@ -62,7 +59,7 @@ pub(super) struct ProblemSlot {
 }
 
 impl ProblemSlot {
-    /// Replaces what is wrong; `None` if nothing is. The log has it once.
+    /// Sets or clears the problem. A message is logged only when it changes.
     pub(super) fn set(&self, message: Option<String>) {
         let mut table = self.problems.lock();
         let previous = table.messages.remove(&self.id);
@@ -77,7 +74,7 @@ impl ProblemSlot {
         self.problems.degraded.set(STATUS_KEY, message);
     }
 
-    /// Waits until the directory shows people, or has judged a password.
+    /// Waits until the directory passes a probe or has verified a password.
     pub(super) async fn wait_until_usable(&self, directory: &LdapAuthenticator) {
         while !directory.has_checked_password() {
             if directory.may_poll() {
@@ -110,13 +107,13 @@ pub(super) mod tests {
     use castor_authn::Authenticator as _;
     use castor_authn::{HandlerOutcome, PasswordCredential};
 
-    /// A part of an LDAP message.
+    /// Encodes a BER element with a short length.
     fn ber(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
         let content = parts.concat();
         [&[tag, content.len() as u8], &*content].concat()
     }
 
-    /// The last answer to a request, with a code.
+    /// Encodes the final response to a request.
     fn ldap_result(id: u8, tag: u8, code: u8) -> Vec<u8> {
         ber(
             0x30,
@@ -124,7 +121,7 @@ pub(super) mod tests {
         )
     }
 
-    /// Somebody with the name `ada`.
+    /// Encodes a search result for the user `ada`.
     fn search_entry(id: u8, is_enabled: bool) -> Vec<u8> {
         let attribute = |name: &str, value: &str| {
             let value = ber(0x31, &[&ber(4, &[value.as_bytes()])]);
@@ -136,8 +133,8 @@ pub(super) mod tests {
         ber(0x30, &[&[2, 1, id], &entry])
     }
 
-    /// A directory. `answer` gets the text of a request, and returns whether the person whom it finds is enabled, or the code of a
-    /// refusal.
+    /// Starts a mock directory. `respond` receives the raw request. It returns whether the user
+    /// found is enabled, `None` if there is none, or an LDAP error code.
     pub(in crate::app) async fn mock_directory(
         settings: &str,
         respond: impl Fn(&str) -> Result<Option<bool>, u8> + Send + Sync + 'static,
@@ -151,7 +148,7 @@ pub(super) mod tests {
                 tokio::spawn(async move {
                     let mut request = [0; 4096];
                     while let Ok(length @ 1..) = stream.read(&mut request).await {
-                        // The length has more bytes when its first one says so.
+                        // Skip the extra bytes of a long-form length.
                         let length_bytes = usize::from(request[1].saturating_sub(0x80));
                         let (id, operation) =
                             (request[4 + length_bytes], request[5 + length_bytes]);

@@ -1,4 +1,4 @@
-//! Puts the documents of the cluster in force on this node.
+//! Validates the cluster's documents, and applies them on this node.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use castor_sso::factors::MfaRecord;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
 
-/// Reads the documents on the disk of this node. Those of a disk that cannot be written are served all the same.
+/// Opens this node's document store. A read-only store is still served.
 ///
 /// # Errors
-/// The file belongs to something else, or to a later release.
+/// Fails if the file belongs to another program, another cluster or a later release.
 pub fn open(
     inputs: &NodeInputs,
     clock: &Clock,
@@ -57,11 +57,12 @@ pub fn open(
     Ok(stored)
 }
 
-/// Gives the stored service definitions to the folder, which uses them from its next reload on.
+/// Passes the stored definitions to the service folder. They take effect at its next reload.
 pub(super) fn load_definitions(versions: &VersionSet, services: &ServiceFolder) {
     let revocations = list_revocations(versions);
     let ends = revocations.filter_map(|(key, until)| Some((key.parse().ok()?, until)));
-    // First, so that no request finds a service enabled and its old tokens valid.
+    // Apply revocations first, so that no request sees a re-enabled service with its old tokens
+    // valid.
     services.registry().generations.merge(&ends.collect());
     services.set_stored(
         versions
@@ -110,10 +111,10 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
     }
 }
 
-/// Exchanges questions and documents with the other nodes.
+/// Starts document replication. The node does not serve until `apply_changes` has caught up.
 ///
 /// # Errors
-/// A metric is registered already.
+/// Fails if a metric is already registered.
 pub(super) fn start(
     stored: LocalDocuments,
     (handle, present): (&ReplicationHandle, Option<&Arc<NetworkHandle>>),
@@ -135,7 +136,6 @@ pub(super) fn start(
     Ok((queries, documents?))
 }
 
-/// The settings among the documents.
 fn cluster_settings(versions: &VersionSet) -> ClusterSettingMap {
     let to_entry = |version: &DocumentVersion| {
         let setting = ClusterSetting {
@@ -148,7 +148,7 @@ fn cluster_settings(versions: &VersionSet) -> ClusterSettingMap {
     versions.by_kind(SETTING).filter_map(to_entry).collect()
 }
 
-/// Lets the modules that use the documents say what they cannot take.
+/// Registers a validator for each kind of document.
 pub(super) fn register_validators(
     documents: &Documents,
     live: &LiveConfig,
@@ -225,14 +225,14 @@ pub(super) fn register_validators(
     };
     documents.set_validator(CONSENT, Arc::new(consents));
     documents.set_validator(GENERATIONS, Arc::new(super::generations::validate));
-    // Every node verifies it again before it uses it.
+    // Metadata needs no validator, because every node verifies it before use.
     documents.set_validator(
         SAML_METADATA,
         Arc::new(|_: &[DocumentChange]| Ok(Vec::new())),
     );
 }
 
-/// All mistakes in definitions, or what their authors should know.
+/// Returns the warnings for changed definitions, or all of their errors.
 fn validate_definitions(
     folder: &ServiceFolder,
     changes: &[DocumentChange],
@@ -270,7 +270,8 @@ fn validate_definitions(
     Ok(notes)
 }
 
-/// Puts every change in force. The node takes requests when it has what the others had.
+/// Applies documents whenever they change. Lets the node serve once the initial sync has been
+/// applied.
 pub(super) async fn apply_changes(
     documents: Documents,
     live: LiveConfig,
@@ -288,7 +289,7 @@ pub(super) async fn apply_changes(
     apply(&documents, &live, &reloader).await;
     saml.refresh().await;
     documents.mark_applied(digests.1);
-    // Only now are the definitions those of the cluster.
+    // Start tracking generations only now that the registry has the cluster's definitions.
     super::generations::merge(&documents, &services);
     let clock = handle.clone();
     services.watch_generations(move || clock.now());
@@ -299,7 +300,8 @@ pub(super) async fn apply_changes(
             documents.configuration_digest(),
         );
         let previous = std::mem::replace(&mut digests, current);
-        // New data keys change no digest, and must be used.
+        // Skip changes to other kinds of documents. A notification with no digest change means new
+        // data keys, which must be applied.
         if previous.0 != current.0 && previous.1 == current.1 {
             continue;
         }
@@ -312,10 +314,10 @@ pub(super) async fn apply_changes(
 async fn apply(documents: &Documents, live: &LiveConfig, reloader: &Arc<Reloader>) {
     live.apply_cluster_settings(cluster_settings(&documents.versions().read()));
     let reloader = Arc::clone(reloader);
-    // It parses definitions and compiles patterns.
+    // Reloading parses definitions and compiles patterns.
     let task = tokio::task::spawn_blocking(move || {
         reloader.reload_only("services");
-        // Tells the other nodes which of them a file replaces.
+        // Announce which stored definitions are overridden by files.
         reloader.reload_only("doctor");
     });
     if let Err(error) = task.await {

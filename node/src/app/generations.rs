@@ -1,5 +1,5 @@
-//! Keeps the ends of [generations](castor_services::generations) in a document, so that they outlast a restart and reach
-//! the nodes that did not see the change.
+//! Stores the end times of [service generations](castor_services::generations) in a document, so
+//! that they survive a restart and reach nodes that missed the change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use castor_services::ServiceRegistry;
 use castor_services::generations::GenerationEnds;
 use castor_util::clock::Rng;
 
-/// Longest time until a node writes what it has seen. All nodes see a change at once, so each waits for a random part of it.
+/// All nodes observe a change at the same time, so each waits a random part of this before writing.
 const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
 fn document_id() -> DocumentId {
@@ -30,7 +30,8 @@ pub(super) fn validate(changes: &[DocumentChange]) -> Result<Vec<String>, String
     Ok(Vec::new())
 }
 
-/// Adds the stored ends to those of this node. Returns the change that stores what only this node knows.
+/// Merges the stored end times into the registry. Returns a change if this node has times that are
+/// not stored yet.
 pub(super) fn merge(documents: &Documents, services: &ServiceRegistry) -> Option<DocumentChange> {
     let id = document_id();
     let latest = documents.versions().read().latest(&id).cloned();
@@ -49,7 +50,8 @@ pub(super) fn merge(documents: &Documents, services: &ServiceRegistry) -> Option
     })
 }
 
-/// Does both as long as the node runs. A node of release 0.1 refuses the document, so it is written after the upgrade.
+/// Keeps the registry and the document in sync. Release 0.1 rejects the document, so it is written
+/// only after an upgrade.
 pub(super) async fn run(documents: Documents, services: Arc<ServiceRegistry>, rng: Rng) {
     let mut changes = documents.subscribe();
     documents.wait_until_caught_up().await;

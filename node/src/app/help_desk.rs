@@ -1,15 +1,15 @@
-//! The socket of the help desk, for a group that may use nothing else of the node.
+//! The help desk's socket, for a Unix group that has no other access to the node.
 
 use super::AppError;
 use castor_config::{ListenAddress, OpsConfig};
 use castor_ops::server::{self, Listener};
 use castor_preflight as preflight;
 
-/// Binds the socket, if a group may use it.
+/// Binds the socket if `ops.help_desk_group` is set.
 ///
 /// # Errors
 ///
-/// There is no such group, or the socket cannot be made.
+/// Fails if the group does not exist or the socket cannot be created.
 pub(super) fn bind(ops: &OpsConfig) -> Result<Option<Listener>, AppError> {
     let group = preflight::resolve_group("ops.help_desk_group", ops.help_desk_group.as_deref());
     let Some(group) = group.map_err(|message| AppError::Configuration(vec![message]))? else {

@@ -1,8 +1,8 @@
-//! What is missing from the users file and the folder of definitions, where many entries went at once: nodes show it, and an operator
-//! confirms that it was removed on purpose.
+//! Reports mass removals from the users file and the definitions folder, and lets an operator
+//! confirm that they were intended.
 //!
-//! Each node watches its own files. A confirmation reaches all nodes on which exactly the same is missing, and no other: there the
-//! files may really be damaged.
+//! Each node watches its own files. A confirmation applies only on nodes where exactly the same
+//! entries are missing, because on other nodes the files may really be damaged.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,24 +30,21 @@ use castor_services::backup::BACKUP_FOLDER;
 use castor_services::file::ServiceFolder;
 
 const TOPIC: &str = "missing";
-/// How long another node may take.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most names of each kind in an answer.
 const MAX_NAMES_LISTED: usize = 20;
-/// What every message about it ends with.
 const REMEDY: &str = "repair it, or run castor config confirm if they were removed on purpose";
 
-/// The lists of this node; cheap to clone.
+/// Tracks the entries that are missing on this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct MissingEntryMonitor {
     users: Arc<FileAuthenticator>,
     services: Arc<ServiceFolder>,
     degraded: DegradedState,
-    /// What the log has.
+    /// The last message logged.
     logged: Arc<Mutex<Option<String>>>,
 }
 
-/// What is missing from one list, if anything is.
+/// Summarizes the missing entries of one kind, or returns `None` if there are none.
 fn summarize(
     kind: &str,
     location: String,
@@ -69,7 +66,7 @@ fn summarize(
     })
 }
 
-/// The same without names.
+/// Formats a status message, without the names.
 fn describe(missing: &MissingEntries) -> String {
     let MissingEntries {
         kind,
@@ -88,7 +85,7 @@ fn describe(missing: &MissingEntries) -> String {
 }
 
 impl MissingEntryMonitor {
-    /// Tells `degraded` what is missing.
+    /// Creates a monitor that reports to `degraded`.
     pub fn new(
         users: &Arc<FileAuthenticator>,
         services: &Arc<ServiceFolder>,
@@ -102,7 +99,8 @@ impl MissingEntryMonitor {
         }
     }
 
-    /// Remembers in `folder` what there is, so that a restart does not hide that many entries are missing. Blocking.
+    /// Saves the known entries in `folder`, so that a mass removal is still detected after a
+    /// restart. Blocking.
     pub(super) fn persist_in(&self, folder: &Path) {
         self.users.persist_state_in(folder.join("people"));
         self.services.enable_backup(&folder.join(BACKUP_FOLDER));
@@ -131,7 +129,7 @@ impl MissingEntryMonitor {
             .collect()
     }
 
-    /// Shows in the log, in the status and in metrics whether many entries are missing. Call it after each reading.
+    /// Updates the log, the status and the metrics. Call this after each reload.
     pub fn report(&self) {
         let lines: Vec<String> = self.missing().iter().map(describe).collect();
         let message = (!lines.is_empty()).then(|| lines.join("\n"));
@@ -143,7 +141,8 @@ impl MissingEntryMonitor {
         self.degraded.set(TOPIC, message);
     }
 
-    /// Takes missing entries for removed ones if their mark is among these. Blocking.
+    /// Accepts the removals whose digest is in `digests`, and returns whether there were any.
+    /// Blocking.
     fn confirm(&self, digests: &[String]) -> bool {
         let missing = self.missing();
         let confirmed = missing
@@ -155,7 +154,7 @@ impl MissingEntryMonitor {
             if entry.kind == USERS {
                 self.users.confirm_missing_users();
             } else if let Err(error) = self.services.forget_missing() {
-                // The next reload says so, too.
+                // The next reload also reports this error.
                 tracing::warn!(%error, "the folder of definitions was read again");
             }
         }
@@ -164,14 +163,14 @@ impl MissingEntryMonitor {
     }
 }
 
-/// What one node is told or asked.
+/// Lists a node's missing entries, after confirming some.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct MissingEntriesQuery {
-    /// The marks of the missing entries that were removed on purpose.
+    /// The digests of the removals that the operator has confirmed.
     confirmed: Vec<String>,
 }
 
-/// Shows and confirms what is missing, on all nodes.
+/// The state of the administration endpoints.
 #[derive(Clone)]
 struct MissingEntriesApi {
     monitor: MissingEntryMonitor,
@@ -181,7 +180,8 @@ struct MissingEntriesApi {
 }
 
 impl MissingEntryMonitor {
-    /// The endpoints behind `castor config confirm`, for clients that pass `access`. Answers the other nodes, too.
+    /// Returns the endpoints for `castor config confirm`, guarded by `access`. Also registers the
+    /// peer query handler.
     pub(super) fn router(
         &self,
         shared: &NodeComponents,
@@ -243,22 +243,22 @@ impl MissingEntriesApi {
     }
 }
 
-/// `GET /admin/v1/missing`: on all nodes.
+/// `GET /admin/v1/missing`: lists the missing entries on all nodes.
 async fn list(State(api): State<MissingEntriesApi>) -> Response {
     api.query_cluster(Vec::new()).await
 }
 
-/// Marks that the operator has seen.
+/// The digests of the removals that the operator has reviewed.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConfirmRemovalRequest {
     marks: Vec<String>,
-    /// What they stand for, for the audit record.
+    /// A summary for the audit log.
     #[serde(rename = "says")]
     description: String,
 }
 
-/// `POST /admin/v1/missing/confirm`: it was removed on purpose.
+/// `POST /admin/v1/missing/confirm`: confirms that entries were removed on purpose.
 async fn confirm(
     State(api): State<MissingEntriesApi>,
     Extension(actor): Extension<Actor>,

@@ -1,7 +1,8 @@
-//! `castor serve` after its files were checked.
+//! The lifecycle of a running node.
 //!
-//! [`assembly`] puts the modules of a node together, and nothing else does. [`App::start`] binds every listener and joins the cluster. [`App::run`] serves until it is told to stop, and then
-//! drains. [`castor_preflight`] reads and checks everything before anything is bound.
+//! [`castor_preflight`] first reads and checks all files, and [`assembly`] wires the components
+//! together. [`App::start`] binds the listeners and joins the cluster. [`App::run`] serves until
+//! shutdown, and then drains.
 
 mod account_checks;
 pub mod account_sources;
@@ -55,22 +56,24 @@ use primary_port::{PrimaryPort, PrimaryTask};
 use replica::RunningReplica;
 use routers::{close_when_draining, hook_time_allowance, open_audit, reject_proxies_until_ready};
 
-/// Time for peers after the drain. Connections get the same, or what is left of the drain if that is longer.
+/// The time allowed for each shutdown step after the drain. Connections get the rest of the drain
+/// timeout if that is longer.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
-/// Most connections of operators and monitoring at one time.
+/// The connection limit of each monitoring and administration listener.
 const MAX_OPS_CONNECTIONS: usize = 64;
 
-/// Time for an answer to operators, because ending many sessions waits for every node. The commands wait equally long.
+/// Long, because ending many sessions waits for every node. The CLI uses the same timeout.
 const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a node stopped or did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
-    /// The configuration, or a file that it names, is wrong; one line for each problem. Exit code 2.
+    /// The configuration or a file that it names is invalid, with one line per problem. Exit code
+    /// 2.
     #[error("{}", .0.join("\n"))]
     Configuration(Vec<String>),
-    /// Anything else. Exit code 1.
+    /// Any other failure. Exit code 1.
     #[error("{0}")]
     Failed(String),
 }
@@ -130,11 +133,12 @@ impl std::fmt::Debug for App {
 }
 
 impl App {
-    /// Binds the listeners, joins the cluster and begins to serve. A reload changes the log level through `logging`.
+    /// Binds the listeners, joins the cluster and starts serving. A reload changes the log level
+    /// through `logging`.
     ///
     /// # Errors
     ///
-    /// Something could not be bound or opened. Nothing is left running.
+    /// Fails if a socket cannot be bound or a file cannot be opened. Nothing is left running.
     pub async fn start(
         inputs: NodeInputs,
         logging: Option<Logging>,
@@ -143,7 +147,7 @@ impl App {
     ) -> Result<Self, AppError> {
         let config = inputs.loaded.config.clone();
         let metrics = new_metrics(logging.as_ref())?;
-        // Before the node contacts its peers.
+        // Bind before contacting the peers.
         let [http, ops, admin] = bind_all(&inputs)?;
         let help_desk = help_desk::bind(&config.ops)?;
         let audit = open_audit(&inputs, http.listen(), &clock, &metrics)?;
@@ -163,7 +167,7 @@ impl App {
                 mail_pauses: &mail::RETRY_DELAYS,
             },
         )?;
-        // Before the node is visible, so that no later change of a file is missed.
+        // Start watching before the node is reachable, so that no file change is missed.
         let changes = ReloadTriggers::watch(
             &assembly.reloader,
             assembly.shared.config.watch_cluster_settings(),
@@ -223,7 +227,7 @@ impl App {
     ///
     /// # Errors
     ///
-    /// The reason why the node stopped without being told to.
+    /// Fails if replication stops unexpectedly.
     pub async fn run(mut self, mut signals: Signals) -> Result<(), AppError> {
         lifecycle::notify_ready();
         let watchdog = tokio::spawn(lifecycle::feed_watchdog());
@@ -267,7 +271,7 @@ impl App {
         result
     }
 
-    /// Drains, closes the listeners, and tells the peers that the node leaves.
+    /// Drains, closes the listeners, and disconnects from the peers.
     async fn stop(self) {
         let limit = self.config.load().cluster.drain_timeout.0;
         let delay = self.config.load().http.drain_delay.0;
@@ -276,7 +280,7 @@ impl App {
         );
         tracing::info!("draining");
         castor_cluster::handover::announce_stop(&self.handle);
-        // When all nodes stop, there is none to which a proxy could turn meanwhile.
+        // Skip the drain delay if all nodes stop, because the proxy has no node to fail over to.
         let result = match self.snapshots.is_shutdown_requested().await {
             true => self.handle.drain().await,
             false => self.health.drain().begin_shutdown().await,
@@ -294,7 +298,8 @@ impl App {
         }
         self.hand_over().await;
         self.tasks.iter().for_each(JoinHandle::abort);
-        // Accepted requests still get an answer: on a busy machine a sign-in waits for its password check.
+        // Let accepted requests finish. On a busy machine, a login may still be queued for its
+        // password check.
         let remaining = limit.saturating_sub(started.elapsed());
         let grace = remaining.max(SHUTDOWN_GRACE);
         let primary = async {
@@ -304,7 +309,7 @@ impl App {
         };
         tokio::join!(self.http.stop(grace), primary);
         self.sso.drain(SHUTDOWN_GRACE).await;
-        // Both tell somebody outside, and neither needs the other.
+        // Emails and logout requests are independent, so flush them concurrently.
         let mails = async {
             if let Some(factors) = &self.sso.factors {
                 factors.drain_mail(SHUTDOWN_GRACE).await;
@@ -312,12 +317,12 @@ impl App {
         };
         let peaks = async {
             if let Some(recorder) = &self.recorder {
-                // A slow disk costs the last peaks, and does not hold up the stop.
+                // Lose the last peaks rather than let a slow disk delay the shutdown.
                 let _ = tokio::time::timeout(SHUTDOWN_GRACE, recorder.save()).await;
             }
         };
         tokio::join!(self.slo.drain(SHUTDOWN_GRACE), mails, peaks);
-        // Before the sessions are kept: operators must not end any that come back.
+        // Close before the snapshot, or it could restore a session that an operator has ended.
         self.admin.stop(Duration::from_secs(1)).await;
         if let Some(help_desk) = self.help_desk {
             help_desk.stop(Duration::from_secs(1)).await;
@@ -329,7 +334,8 @@ impl App {
         tracing::info!("stopped");
     }
 
-    /// When the whole cluster stops, nobody takes over and all nodes stay members.
+    /// Waits for the peers to take over, and leaves the cluster if configured. Does nothing when
+    /// the whole cluster stops.
     async fn hand_over(&self) {
         if self.snapshots.is_shutdown_requested().await {
             return;
@@ -371,7 +377,7 @@ fn new_metrics(logging: Option<&Logging>) -> prometheus::Result<Metrics> {
     Ok(metrics)
 }
 
-/// Binds the listeners for people, for monitoring and for operators.
+/// Binds the public, monitoring and administration listeners.
 fn bind_all(inputs: &NodeInputs) -> Result<[Listener; 3], AppError> {
     let config = &inputs.loaded.config;
     let admin = ListenAddress::Unix(config.ops.admin_socket.clone());
@@ -407,8 +413,7 @@ fn log_listeners(http: &ListenAddress, ops: &ListenAddress, replica: &RunningRep
     tracing::info!(node = %replica.handle().node(), %http, %ops, %cluster, "listening");
 }
 
-/// The limits for people and applications, and those for operators: few connections, and time for answers that wait for
-/// every node.
+/// Returns the limits of the public listener, and those of the operator listeners.
 fn listener_limits(config: &HttpConfig) -> (ListenerLimits, ListenerLimits) {
     let limits = ListenerLimits::from(config);
     let ops_limits = ListenerLimits {
@@ -419,7 +424,6 @@ fn listener_limits(config: &HttpConfig) -> (ListenerLimits, ListenerLimits) {
     (limits, ops_limits)
 }
 
-/// Shows in the metrics when certificates expire.
 fn record_certificate_expiry(inputs: &NodeInputs, metrics: &Metrics) {
     if let Some(identity) = &inputs.tls {
         reloads::record_http_expiry(metrics, identity);
@@ -427,7 +431,7 @@ fn record_certificate_expiry(inputs: &NodeInputs, metrics: &Metrics) {
     reloads::record_cluster_expiry(metrics, &inputs.identity);
 }
 
-/// Tells the service manager how far the bootstrap is, until it is complete.
+/// Reports the bootstrap progress to the service manager until it is complete.
 async fn report_bootstrap_progress(handle: ReplicationHandle) {
     let mut progress = handle.progress();
     let mut ticks = tokio::time::interval(Duration::from_secs(1));

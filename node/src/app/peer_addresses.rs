@@ -20,7 +20,8 @@ pub(super) fn path(config: &Config) -> PathBuf {
     config.node.state_folder.join("peers")
 }
 
-/// The stored addresses. They are only hints, so a missing or damaged file has none.
+/// Reads the stored addresses. They are only hints, so a missing or damaged file is treated as
+/// empty.
 pub(super) fn read(path: &Path) -> Vec<SocketAddr> {
     let bytes = files::read_up_to(path, MAX_FILE_BYTES).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
@@ -47,7 +48,7 @@ pub(super) async fn persist(path: PathBuf, network: Arc<NetworkHandle>) {
     loop {
         ticks.tick().await;
         let addresses = network.addresses();
-        // A node that has met nobody yet needs the old ones at its next start.
+        // Keep the old addresses until a peer has been reached. The next start may need them.
         if !addresses.is_empty() && addresses != stored {
             stored.clone_from(&addresses);
             let path = path.clone();

@@ -1,6 +1,6 @@
-//! Keeps `http.primary_listen` open while the reverse proxy should prefer this node, and closed otherwise.
+//! Keeps `http.primary_listen` open only while the reverse proxy should prefer this node.
 //!
-//! nginx resends a POST only if no node has received it. A closed port is the one signal that gives it that.
+//! nginx retries a POST only if no node has received it, and only a closed port guarantees that.
 
 use std::time::Duration;
 
@@ -15,14 +15,13 @@ use castor_ops::health::Health;
 use castor_ops::metrics::Metrics;
 use castor_ops::server::{self, ListenerOptions, RunningListener};
 
-/// Time between two looks at the node while the port is closed, and while it is open.
 const POLL_WHILE_CLOSED: Duration = Duration::from_millis(50);
 const POLL_WHILE_OPEN: Duration = Duration::from_millis(250);
 
 /// The name under which a port that cannot be bound is reported.
 const STATUS_KEY: &str = "http.primary_listen";
 
-/// What the port serves.
+/// The configuration of the primary listener.
 pub(super) struct PrimaryPort {
     listen: ListenAddress,
     router: Router,
@@ -38,7 +37,7 @@ pub(super) struct PrimaryTask {
 }
 
 impl PrimaryTask {
-    /// Closes the port for good. Requests in progress get `grace`.
+    /// Closes the port permanently. Requests in progress have `grace` to finish.
     pub(super) async fn stop(self, grace: Duration) {
         if self.stop.send(grace).is_ok() {
             // An error is a panic, which has been logged.
@@ -48,7 +47,7 @@ impl PrimaryTask {
 }
 
 impl PrimaryPort {
-    /// `None` without the setting.
+    /// Returns `None` unless `http.primary_listen` is set.
     pub(super) fn configure(
         config: &Config,
         routers: &Routers,
@@ -80,7 +79,8 @@ impl PrimaryPort {
             if is_primary && open.is_none() && closing.is_empty() {
                 open = self.open(&mut has_failed);
             }
-            // A short stall of the process does not cost the proxy its connections.
+            // Close only after two failed checks, so that a short stall does not drop the proxy's
+            // connections.
             if let Some(running) = open.take_if(|_| !is_primary && !was_primary) {
                 tracing::info!(listen = %self.listen, "primary port closed");
                 closing.spawn(running.stop(self.options.limits.request));
@@ -100,11 +100,12 @@ impl PrimaryPort {
         if let Some(running) = open {
             closing.spawn(running.stop(grace));
         }
-        // What is left after that is cut, as on the other listeners.
+        // Connections that outlast the grace period are dropped, as on the other listeners.
         let _ = tokio::time::timeout(grace, closing.join_all()).await;
     }
 
-    /// A node that cannot bind this port still serves on `http.listen`, so that is reported and tried again.
+    /// Binds the port. A failure is reported and retried, because the node still serves on
+    /// `http.listen`.
     fn open(&self, has_failed: &mut bool) -> Option<RunningListener> {
         let bound = server::bind(&self.listen, None);
         let problem = bound.as_ref().err().map(ToString::to_string);

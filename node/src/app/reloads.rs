@@ -1,4 +1,4 @@
-//! The list of everything that a reload can change without a restart.
+//! Registers everything that can be reloaded without a restart.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use castor_ops::reload::Reloader;
 use castor_ops::server::tls::TlsIdentity;
 use castor_preflight::{self as preflight, NodeInputs};
 
-/// Registers everything that can be reloaded. The configuration comes first, because the rest uses it.
+/// Builds the reloader. The configuration is reloaded first, because the rest depends on it.
 pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Reloader {
     let mut reloader = Reloader::new(&shared.metrics);
     add_configuration(&mut reloader, &inputs.loaded, shared);
@@ -52,7 +52,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         reloaded.map(|_| ()).map_err(|error| error.to_string())
     });
     let (accounts, live) = (shared.accounts.clone(), shared.config.clone());
-    // One mistake in a directory or source keeps all of them as they were.
+    // An error in one directory or source leaves all of them unchanged.
     reloader.add("authn", [], move || accounts.reload(&live.load().authn));
     let sources = shared.accounts.sources.clone();
     reloader.add("attributes", [], move || {
@@ -80,7 +80,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         web.reload(&live.load().web)
             .map_err(|error| error.to_string())
     });
-    // Last, because it tells the other nodes of what the others have taken.
+    // Run last, because it reports the results of the other steps to the peers.
     let doctor = shared.doctor.clone();
     reloader.add("doctor", [], move || {
         doctor.publish();
@@ -122,7 +122,7 @@ fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, shared: &No
     });
 }
 
-/// Lifetimes and limits that replication has to know.
+/// Passes changed lifetimes and limits to the engine.
 fn add_replication(reloader: &mut Reloader, shared: &NodeComponents) {
     let (live, handle) = (shared.config.clone(), shared.handle.clone());
     reloader.add("replication", [], move || {
@@ -178,7 +178,7 @@ fn add_cluster_certificate(reloader: &mut Reloader, node: NodeName, shared: &Nod
         .map(PathBuf::clone)
     };
     let paths = files.clone();
-    // A new identity makes the node reconnect to its peers, so the same one is not set again.
+    // Setting an identity reconnects all peers, so do it only if the files have changed.
     let applied = std::sync::Mutex::new(fingerprint(&paths));
     reloader.add("cluster certificate", files, move || {
         let identity = preflight::cluster_identity(&live.load().cluster, &node, &clock)?;
@@ -231,13 +231,13 @@ pub(super) fn fingerprint(files: &[PathBuf]) -> blake3::Hash {
     hasher.finalize()
 }
 
-/// Shows in the metrics when the certificate of the listener expires.
+/// Exports the expiry of the HTTPS certificate as a metric.
 pub(super) fn record_http_expiry(metrics: &Metrics, identity: &TlsIdentity) {
     let expiry = metrics.certificate_expiry.with_label_values(&["http"]);
     expiry.set(identity.expires as f64);
 }
 
-/// Shows in the metrics when the certificate of the node expires.
+/// Exports the expiry of the node's cluster certificate as a metric.
 pub(super) fn record_cluster_expiry(metrics: &Metrics, identity: &NodeIdentity) {
     let expiry = metrics.certificate_expiry.with_label_values(&["cluster"]);
     expiry.set(identity.not_after() as f64 / 1000.0);

@@ -20,12 +20,12 @@ use castor_config::Config;
 use castor_config::types::{HostPort, SnapshotMode};
 use castor_preflight::NodeInputs;
 
-/// How often the node looks up its own name, once a second: in a container platform the name may appear only after the
-/// start.
+/// The node resolves its own name once a second, because on a container platform it may appear only
+/// after startup.
 const MAX_RESOLVE_ATTEMPTS: usize = 10;
-/// How long the start waits for the addresses of the seeds, to find its own.
+/// Limits the lookup of the seeds, which is used to choose the local address.
 const SEED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Addresses that are reserved for documentation, so only a default route leads there. Nothing is sent to them.
+/// Documentation addresses, which only a default route can reach. Nothing is sent to them.
 const DEFAULT_ROUTE_PROBES: [SocketAddr; 2] = [
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
     SocketAddr::new(
@@ -39,7 +39,8 @@ const DEFAULT_ROUTE_PROBES: [SocketAddr; 2] = [
 pub(super) struct RunningReplica(Cluster);
 
 impl RunningReplica {
-    /// Binds the cluster port and connects to the other nodes. `first_start`: this node has never run before.
+    /// Binds the cluster port and connects to the peers. `first_start` means that this node has
+    /// never run before.
     pub(super) async fn start(
         inputs: &NodeInputs,
         registry: &Registry,
@@ -75,7 +76,7 @@ impl RunningReplica {
         self.0.advertise()
     }
 
-    /// The place for a renewed certificate.
+    /// Returns the network handle, through which a renewed certificate is installed.
     pub(super) fn network(&self) -> Arc<NetworkHandle> {
         Arc::clone(self.0.network())
     }
@@ -86,17 +87,17 @@ impl RunningReplica {
         tokio::spawn(peer_addresses::persist(path, self.network()))
     }
 
-    /// Tells the peers that the node leaves, and stops; waits at most `within`.
+    /// Notifies the peers and stops replication.
     pub(super) async fn stop(self, timeout: Duration) {
         let _ = tokio::time::timeout(timeout, self.0.shutdown()).await;
     }
 }
 
-/// A new incarnation of the configured node; peers reach it at `advertise`.
+/// Builds the settings for a new incarnation, which peers reach at `advertise`.
 ///
 /// # Errors
 ///
-/// There is no randomness, or the configuration leaves no version of the wire format.
+/// Fails if the system's random source is unavailable.
 pub fn plan(
     inputs: &NodeInputs,
     advertise: SocketAddr,
@@ -125,7 +126,7 @@ pub fn plan(
     let planned = settings.into_parts();
     let (mut net, parts) =
         planned.map_err(|error| AppError::failed(format!("no randomness: {error}")))?;
-    // Before anybody can call.
+    // Install the bans before any peer can connect.
     inputs.keys.set_admission(&net.board, &inputs.node);
     let host_name = config.cluster.advertise.as_ref();
     let host_name = host_name.filter(|advertise| advertise.address().is_none());
@@ -135,7 +136,7 @@ pub fn plan(
     Ok((net, parts))
 }
 
-/// A certificate that does not fit is a mistake in the configuration; a port in use is not.
+/// An unusable certificate is a configuration error, but a port in use is not.
 fn map_start_error(error: &ClusterStartError) -> AppError {
     match error {
         ClusterStartError::Network(network::NetworkStartError::Bind { .. }) => {
@@ -150,7 +151,7 @@ fn map_start_error(error: &ClusterStartError) -> AppError {
     }
 }
 
-/// Applies the configuration to the engine.
+/// Returns a callback that applies the configuration to the engine.
 fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
     let (cluster, zone) = (config.cluster.clone(), config.node.zone_name());
     let hold = config.tickets.snapshot == SnapshotMode::OnStop;
@@ -170,7 +171,7 @@ fn engine_configurator(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) +
     })
 }
 
-/// What a running replica takes from the configuration.
+/// Returns the engine settings that can change at runtime.
 pub(super) fn tuning(config: &Config) -> EngineTuning {
     let tickets = &config.tickets;
     let remember_me = tickets
@@ -186,7 +187,7 @@ pub(super) fn tuning(config: &Config) -> EngineTuning {
     }
 }
 
-/// The address at which peers reach this node.
+/// Determines the address at which peers reach this node.
 async fn advertised_address(config: &Config) -> Result<SocketAddr, AppError> {
     let listen = config.cluster.listen;
     let Some(advertise) = &config.cluster.advertise else {
@@ -218,7 +219,8 @@ async fn advertised_address(config: &Config) -> Result<SocketAddr, AppError> {
     }
 }
 
-/// The listen address, or else the local address that leads to the seeds. The network corrects a loopback address when a peer is met.
+/// Returns the listen address or, if that is unspecified, the local address on the route to the
+/// seeds. The network layer replaces a loopback address once it reaches a peer.
 async fn default_address(config: &Config) -> IpAddr {
     let (listen, seeds) = (config.cluster.listen, &config.cluster.seeds);
     let loopback: IpAddr = match listen.ip() {
@@ -241,7 +243,7 @@ async fn default_address(config: &Config) -> IpAddr {
         }
     };
     let _ = tokio::time::timeout(SEED_LOOKUP_TIMEOUT, lookup).await;
-    // The name of the seeds may not exist before this pod does.
+    // The seeds' DNS name may not exist until this pod does.
     let targets = driver::choose_advertise_address(listen, &addresses)
         .into_iter()
         .chain(DEFAULT_ROUTE_PROBES);
@@ -251,7 +253,7 @@ async fn default_address(config: &Config) -> IpAddr {
         .unwrap_or(loopback)
 }
 
-/// The seeds without this node, so that it does not wait for its own answer.
+/// Returns the seeds other than this node, so that it does not wait for itself.
 fn seeds(config: &Config, local: SocketAddr) -> Vec<String> {
     let is_local = |seed: &HostPort| {
         seed.address() == Some(local) || config.cluster.advertise.as_ref() == Some(seed)

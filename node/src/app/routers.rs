@@ -1,4 +1,4 @@
-//! The router of each listener, over the parts of the node.
+//! Builds the router of each listener.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use castor_util::clock::{self, Clock};
 /// The router of each listener.
 #[derive(Debug)]
 pub struct Routers {
-    /// For people and applications.
+    /// The public listener, for users and services.
     pub http: Router,
     /// For monitoring.
     pub ops: Router,
@@ -46,20 +46,20 @@ pub struct Routers {
     pub admin: Router,
     /// For the help desk, on a socket of its own.
     pub help_desk: Router,
-    /// The state of the listener for people and applications.
+    /// The state behind the public routes.
     pub sso: Arc<Sso>,
     /// The state of the endpoints for operators.
     pub operators: Admin,
-    /// Whether the node takes requests, and the way out of service.
+    /// Readiness and draining.
     pub health: Health,
 }
 
 impl Routers {
-    /// Connects the modules.
+    /// Builds all routers.
     ///
     /// # Errors
     ///
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub(super) fn build(inputs: &NodeInputs, shared: &NodeComponents) -> Result<Self, AppError> {
         let NodeComponents {
             config: live,
@@ -142,14 +142,14 @@ fn build_health(shared: &NodeComponents) -> Health {
         .with_drain_delay(shared.config.clone())
 }
 
-/// Lets applications of each protocol use the login page, and remembers what people allow them.
+/// Registers CAS, SAML and OIDC with the login flow, and enables consent storage.
 fn with_protocols(sso: Sso, shared: &NodeComponents) -> Arc<Sso> {
     let sso = sso.with_consents(shared.documents.clone());
     let sso = shared.oidc.register(sso).with_protocol(shared.saml.clone());
     Arc::new(castor_cas::register(sso))
 }
 
-/// The endpoints for operators who pass `access`.
+/// Returns the operator endpoints, guarded by `access`.
 fn operator_router(
     (admin, actuator): (&Admin, &Actuator),
     shared: &NodeComponents,
@@ -160,7 +160,7 @@ fn operator_router(
     router.merge(actuator.router(access))
 }
 
-/// Second factors, and the mail about them; `None` where nothing keeps documents.
+/// Builds MFA and its email notifications. Returns `None` without a document store.
 fn build_factors(
     inputs: &NodeInputs,
     shared: &NodeComponents,
@@ -184,7 +184,7 @@ fn build_factors(
     Ok(factors.transpose()?.map(|factors| factors.with_mail(mail)))
 }
 
-/// What the interfaces for operators share.
+/// Builds the state that all operator interfaces share.
 fn build_admin(
     config: &Config,
     shared: &NodeComponents,
@@ -232,7 +232,7 @@ fn saml_dry_run(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> Saml
     })
 }
 
-/// What creating synthetic sessions needs, on a node of `castor demo`.
+/// Returns the settings for synthetic sessions, if this is a `castor demo` node.
 fn demo_fill(config: &Config) -> Option<DemoFillConfig> {
     let tgt = &config.tickets.tgt;
     let folder = config.node.demo_folder.clone()?;
@@ -243,13 +243,13 @@ fn demo_fill(config: &Config) -> Option<DemoFillConfig> {
     })
 }
 
-/// Whether answers close their connection: they do while the node drains.
+/// Returns a predicate that makes responses close their connection while the node drains.
 pub fn close_when_draining(health: &Health) -> Arc<dyn Fn() -> bool + Send + Sync> {
     let health = health.clone();
     Arc::new(move || health.readiness() == Readiness::Draining)
 }
 
-/// A request can call the login hook twice: for the login, and for the service.
+/// Extends the request timeout by two hook calls: one for the login and one for the service.
 pub(super) fn hook_time_allowance(live: &LiveConfig) -> Arc<dyn Fn() -> Duration + Send + Sync> {
     let live = live.clone();
     Arc::new(move || {
@@ -260,8 +260,9 @@ pub(super) fn hook_time_allowance(live: &LiveConfig) -> Arc<dyn Fn() -> Duration
     })
 }
 
-/// Whether a connection is closed before its TLS handshake: that of a reverse proxy is, until the node has started.
-/// The proxy then takes even a POST to another node. Probes from other addresses still get an answer.
+/// Returns a predicate that drops a reverse proxy's connections before the TLS handshake until the
+/// node has started. The proxy then retries even a POST at another node. Probes from other
+/// addresses are still served.
 pub(super) fn reject_proxies_until_ready(
     health: &Health,
     live: &LiveConfig,
@@ -279,11 +280,11 @@ pub(super) fn reject_proxies_until_ready(
     })
 }
 
-/// Opens the audit record; `http` is the address where people and applications are served.
+/// Opens the audit log. `http` is the address of the public listener.
 ///
 /// # Errors
 ///
-/// When it cannot be opened.
+/// Fails if the log cannot be opened.
 pub fn open_audit(
     inputs: &NodeInputs,
     http: &ListenAddress,

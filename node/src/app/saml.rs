@@ -1,4 +1,4 @@
-//! Keeps the keys of the SAML identity provider and of the OpenID Connect provider up to date, and the metadata of SAML applications.
+//! Keeps the SAML and OIDC signing keys and the SP metadata up to date.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,10 +19,10 @@ use castor_saml_idp::SamlIdp;
 use castor_services::ServiceRegistry;
 use castor_util::clock;
 
-/// How often files are looked at, and what is due to be fetched.
+/// How often metadata files are checked and due downloads are started.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the identity provider is made from; cheap to clone.
+/// Reloads signing keys and metadata. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct IdpRefresher {
     oidc: OidcServer,
@@ -31,12 +31,12 @@ pub(super) struct IdpRefresher {
     documents: Option<Documents>,
     tickets: Tickets,
     metrics: Metrics,
-    /// A digest of the keys in force. Locked while all is read: an older state must not replace a newer one.
+    /// The digest of the loaded keys. It is locked for a whole refresh, so that older state cannot
+    /// overwrite newer.
     keys_digest: Arc<Mutex<Option<blake3::Hash>>>,
 }
 
 impl IdpRefresher {
-    /// Keys come from the documents, metadata from where the definitions say. The metrics show what is wrong, and what ends when.
     pub(super) fn new(shared: &NodeComponents, services: Arc<ServiceRegistry>) -> Self {
         Self {
             oidc: shared.oidc.clone(),
@@ -49,7 +49,7 @@ impl IdpRefresher {
         }
     }
 
-    /// Reads them again.
+    /// Reloads keys and metadata, and updates the expiry and failure metrics.
     pub(super) async fn refresh(&self) {
         let this = self.clone();
         let task = tokio::task::spawn_blocking(move || this.refresh_blocking());
@@ -96,7 +96,7 @@ impl IdpRefresher {
         metrics.degraded.set("saml", state.problems);
     }
 
-    /// The keys among the documents of this kind that this node can open.
+    /// Returns the keys of a document kind that this node can decrypt.
     fn decrypt_keys(&self, kind: &str) -> Vec<Zeroizing<String>> {
         let Some(documents) = &self.documents else {
             return Vec::new();
@@ -114,7 +114,8 @@ impl IdpRefresher {
         keys
     }
 
-    /// Follows changes of definitions, files and servers. A server that does not answer delays nothing else.
+    /// Watches definitions, metadata files and metadata URLs. An unresponsive server delays nothing
+    /// else.
     pub(super) async fn run(self) {
         let files = async {
             let mut definitions = self.services.subscribe();
@@ -130,11 +131,12 @@ impl IdpRefresher {
             let mut downloads = JoinSet::new();
             loop {
                 while downloads.try_join_next().is_some() {}
-                // Before that it cannot store what it fetches.
+                // The node cannot store downloaded metadata until it is ready.
                 if self.tickets.readiness() == Readiness::Ready {
                     let now = clock::timestamp(self.tickets.date_now());
                     let (saml, services) = (self.saml.clone(), Arc::clone(&self.services));
-                    // A download may take an hour. A round lasts only as long as those that it has begun.
+                    // A download may take an hour, so each task waits only for the downloads that
+                    // it starts.
                     downloads.spawn(async move { saml.fetch_due(&services, now).await });
                 }
                 if !wait_for_change(&mut definitions).await {
@@ -146,7 +148,7 @@ impl IdpRefresher {
     }
 }
 
-/// Waits for other definitions, or a few seconds. Returns `false` if there will be none.
+/// Waits for a registry change or the poll interval. Returns false if the registry is gone.
 async fn wait_for_change(definitions: &mut watch::Receiver<()>) -> bool {
     tokio::select! {
         changed = definitions.changed() => changed.is_ok(),

@@ -1,4 +1,4 @@
-//! Nodes in this process, around replicas in a simulated network, for the tests and the fuzz targets.
+//! Starts in-process nodes on a simulated network, for the tests and the fuzz targets.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use castor_replication::driver::{
 use castor_util::clock::{Clock, Rng};
 use tokio::sync::mpsc;
 
-/// The token of operators.
+/// The bearer token of the operations listener.
 pub(crate) const TOKEN: &str = "0123456789abcdef-token";
 
 const MAIL_RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(20); 3];
-/// The certificates last so long that nobody is warned of their end.
+/// Long enough to cause no expiry warning.
 const CERTIFICATE_LIFETIME_DAYS: u64 = 365;
 const CLUSTER: &str = "test";
 const KEY_RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
@@ -38,7 +38,7 @@ pub(crate) struct ClusterFiles {
 }
 
 impl ClusterFiles {
-    /// Writes what all nodes have, except `users.toml` and the folder `services`.
+    /// Writes the files that all nodes share, except `users.toml` and the `services` folder.
     pub(crate) fn write(folder: &Path) -> Self {
         let now = Clock::system().wall_ms();
         let ca = CertificateAuthority::create(CLUSTER, now, CERTIFICATE_LIFETIME_DAYS).unwrap();
@@ -48,8 +48,9 @@ impl ClusterFiles {
         Self { folder, ca }
     }
 
-    /// Reads and checks the files of a node. `more` ends its `castor.toml`, beginning in the table `ops`; `set` is
-    /// `section.key=value`, as on the command line.
+    /// Writes, loads and validates the configuration of a node. `extra_toml` is appended to its
+    /// `castor.toml`, inside the `ops` table. `set` has `section.key=value` overrides, as on the
+    /// command line.
     pub(crate) fn load_node_config(
         &self,
         name: &str,
@@ -87,8 +88,8 @@ impl ClusterFiles {
     }
 }
 
-/// Starts a node on the present runtime. Only one with `documents` has the tasks of a whole node. Returns also a place for
-/// events that the network does not have.
+/// Starts a node on the current runtime. The background tasks of a full node run only if
+/// `with_documents` is set. The returned sender injects network events.
 pub(crate) fn start_node(
     preflight: &NodeInputs,
     net: &MemoryNet,
@@ -120,7 +121,7 @@ pub(crate) fn start_node(
     (assembly, network.me, inject)
 }
 
-/// Puts a node together around a running replica. `present` is absent in the simulated network.
+/// Builds a node around a running replica. The third argument is `None` on the simulated network.
 pub(crate) fn assemble_node(
     preflight: &NodeInputs,
     handle: ReplicationHandle,

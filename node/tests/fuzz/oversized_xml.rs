@@ -1,4 +1,5 @@
-//! A megabyte of hostile XML, and as much of it as is read at all, is refused with little memory and time.
+//! Checks that hostile XML is rejected with little memory and time, both at one megabyte and at the
+//! parser's size limit.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use jiff::Timestamp;
 use super::targets::within;
 
 const MAX_MEMORY_BYTES: usize = 10 << 20;
-/// Without optimisation everything takes ten times as long, on a slow machine twenty times.
+/// An unoptimized build takes ten times as long, or twenty times on a slow machine.
 const MAX_CPU_TIME: Duration =
     Duration::from_millis(if cfg!(debug_assertions) { 1000 } else { 50 });
 
-/// Texts of this length.
+/// Returns labeled documents of `length` bytes.
 fn hostile_documents(length: usize) -> Vec<(&'static str, String)> {
     let repeat = |prefix: &str, fragment: &dyn Fn(usize) -> String| {
         let mut text = prefix.to_owned();
@@ -24,7 +25,7 @@ fn hostile_documents(length: usize) -> Vec<(&'static str, String)> {
         while text.len() < length {
             text.extend(parts.next());
         }
-        // All of it is ASCII.
+        // The text is ASCII, so it can be cut anywhere.
         text.truncate(length);
         text
     };

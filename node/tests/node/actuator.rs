@@ -1,4 +1,4 @@
-//! The actuator endpoints of a real node: on both listeners, with its own metrics and log.
+//! Tests the actuator endpoints of a node process, with its real listeners, metrics and logger.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -29,7 +29,7 @@ fn each_listener_serves_only_its_endpoints() {
     let (code, text) = get(&node.ops, &format!("{BASE}/ssoSessions"));
     assert_eq!(code, 403, "{text}");
     assert!(text.contains("ops.token_file"), "{text}");
-    // The listener for people and applications has only the two health endpoints for proxies.
+    // The public listener has only the two health endpoints for reverse proxies.
     for path in ["", "/health", "/info", "/ssoSessions", "/prometheus"] {
         assert_eq!(get(&node.http, &format!("{BASE}{path}")).0, 404, "{path}");
     }

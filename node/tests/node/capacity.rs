@@ -1,4 +1,4 @@
-//! `castor capacity` and the build of a real node.
+//! Tests `castor capacity` and the build information of a node process.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ fn peaks_are_measured_and_survive_restart() {
     let dir = ClusterDir::new();
     let mut node = dir.node("cas1").start();
     node.wait_ready();
-    // Also what happens before the first sample counts.
+    // Logins before the first sample are counted too.
     log_in(&node);
     log_in(&node);
     node.signal("TERM");

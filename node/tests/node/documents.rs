@@ -1,4 +1,4 @@
-//! Definitions and settings that the cluster keeps, as an operator meets them on the command line.
+//! Tests the commands for the service definitions and settings that the cluster stores.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::support::{ClusterDir, CommandOutput, NodeProcess, castor, castor_with
 const WIKI: &str = "https://wiki.example.org/start";
 const LAST_ORDER: i32 = i32::MAX;
 
-/// A node that is alone in its cluster, and its operator.
+/// Runs commands against a single-node cluster.
 struct OperatorCli {
     dir: ClusterDir,
     node: NodeProcess,
@@ -32,19 +32,18 @@ impl OperatorCli {
         Self { dir, node }
     }
 
-    /// Runs a command that asks the node.
+    /// Runs a command with the node's admin socket.
     fn run(&self, command: &[&str]) -> CommandOutput {
         castor(&[command, &["--socket", self.node.socket()]].concat())
     }
 
-    /// The same for one that must succeed.
+    /// Runs a command that must succeed, and returns its standard output.
     fn run_ok(&self, command: &[&str]) -> String {
         let output = self.run(command);
         assert_eq!(output.code, 0, "{command:?}: {output:?}");
         output.stdout
     }
 
-    /// Runs a command that reads the configuration of the node.
     fn run_with_config(&self, command: &[&str]) -> CommandOutput {
         let config = self.dir.path_string("cas1/castor.toml");
         castor(&[command, &["--config", &config]].concat())
@@ -117,7 +116,7 @@ fn restore_previews_replacements_and_causes_no_conflict() {
     let file = old.dir.path_string("castor.backup");
     assert_eq!(old.backup(&["create", &file]).code, 0);
 
-    // An empty cluster, and the same definitions again.
+    // Restore into an empty cluster, and then over the same definitions.
     for _ in 0..2 {
         let restored = new.backup(&["restore", &file]);
         assert_eq!(restored.code, 0, "{restored:?}");
@@ -144,7 +143,8 @@ fn restore_previews_replacements_and_causes_no_conflict() {
     );
 }
 
-/// A cluster for tests with the definition Wiki, a SAML key that signs, and an app of `casuser`.
+/// The backup of another cluster, with the service Wiki, an active SAML key, and a TOTP
+/// authenticator of `casuser`.
 const TEST_CLUSTER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/test-cluster.backup");
 
 #[test]
@@ -180,7 +180,7 @@ fn foreign_backup_restores_secrets_only_on_request() {
     );
     assert_eq!(keys(), own_keys);
     assert!(!users().contains("casuser"), "{}", users());
-    // Nor does it take away what only this cluster has.
+    // An exact restore does not remove this cluster's own keys either.
     assert_eq!(restore(&["--exact", "--yes"]).code, 0);
     assert_eq!(keys(), own_keys);
 
@@ -194,7 +194,7 @@ fn foreign_backup_restores_secrets_only_on_request() {
     assert_eq!(before, own_keys, "it goes on signing");
     assert!(other.len() == 1 && other[0].1 == "published", "{other:?}");
 
-    // Where no key signs, as after the loss of all nodes, the restored one does.
+    // If there is no active key, as after the loss of all nodes, the restored key becomes active.
     let new = OperatorCli::start();
     new.dir.write("passphrase", "only for tests 2026\n");
     let restored = new.backup(&["restore", TEST_CLUSTER, "--secrets"]);
@@ -230,7 +230,7 @@ fn own_backup_restores_everything_but_keeps_active_key() {
     cli.run_ok(&["saml", "keys", "activate", &second]);
     cli.run_ok(&["saml", "keys", "retire", &first]);
     cli.run_ok(&["settings", "unset", "http.public_url"]);
-    // It knows nothing of the second key, which signs.
+    // The backup lacks the second key, which is now active.
     let restored = cli.backup(&["restore", &file, "--exact"]);
     assert_eq!(restored.code, 0, "{restored:?}");
     assert!(!restored.stderr.contains("--secrets"), "{restored:?}");
@@ -256,7 +256,7 @@ fn import_needs_confirmation_to_replace_definition() {
         !repeated.stderr.contains("away"),
         "no node uses it: {repeated:?}"
     );
-    // Another form of the same.
+    // The same definition with different formatting.
     let text = definition(7001, "Wiki", "wiki").to_string();
     cli.dir.write("exported/Wiki-7001.json", &text);
     let repeated = cli.run_ok(&["services", "import", &folder]);
@@ -314,7 +314,7 @@ fn import_and_dry_run_list_all_rejected_definitions() {
         "{real:?}"
     );
 
-    // Files that no node could read are named with the others.
+    // Invalid files are listed together with the duplicates.
     let mut nameless = definition(5, "", "five");
     nameless["evaluationOrder"] = "first".into();
     write(&nameless);
@@ -398,7 +398,7 @@ fn concurrent_edit_is_detected() {
     assert!(same.stdout.contains("1 unchanged"), "{same:?}");
     let first = put(&printed.replace("Wiki", "Handbook"), &[]);
     assert_eq!(first.code, 0, "{first:?}");
-    // Whoever goes on editing the same text undoes nothing.
+    // A further edit of the same field reverts nothing, so it is accepted.
     let repeated = put(&printed.replace("Wiki", "Manual"), &[]);
     assert!(
         repeated.code == 0 && repeated.stderr.contains("has changed name"),
@@ -412,7 +412,7 @@ fn concurrent_edit_is_detected() {
     );
     assert!(cli.run_ok(&["services", "get", "7001"]).contains("Manual"));
     assert_eq!(put(&stale, &["--yes"]).code, 0);
-    // What tells the version is no part of the definition.
+    // The version marker is not stored in the definition.
     let stored = cli.run_ok(&["services", "list", "--stored", "--json"]);
     let stored: Value = serde_json::from_str(&stored).unwrap();
     assert_eq!(stored, json!([definition(7001, "Wiki", "docs")]));
@@ -474,7 +474,7 @@ fn setup_never_reenables_disabled_service() {
     let first: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(first["evaluationOrder"], LAST_ORDER);
 
-    // The same definition, moved to the cluster and closed there, and a node that still has the file.
+    // The definition is moved to the cluster and disabled there, while the node still has the file.
     let mut disabled = first.clone();
     disabled["accessStrategy"] = json!({
         "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy", "enabled": false,
@@ -490,12 +490,12 @@ fn setup_never_reenables_disabled_service() {
     };
     cli.node.wait_until("closed", || page() == 403);
 
-    // What was removed from the folder is not made again.
+    // A file that was removed from the folder is not generated again.
     std::fs::remove_file(&file).unwrap();
     assert_eq!(write().code, 0);
     assert!(generated().next().is_none());
 
-    // After the loss of everything but the backup.
+    // Recover from the backup alone.
     let backup = path_of("castor.backup");
     let saved = cli.backup(&["create", &backup, "--setup", &path_of("cluster")]);
     assert_eq!(saved.code, 0, "{saved:?}");

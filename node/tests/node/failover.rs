@@ -28,7 +28,8 @@ fn join(dir: &ClusterDir, name: &str, seed: &NodeProcess) -> NodeProcess {
     node
 }
 
-/// Repeats a request after a 503, as the reverse proxy does. A node answers so if its peers are slow.
+/// Retries a request after a 503, as the reverse proxy does. A node returns 503 if its peers are
+/// slow.
 fn send(node: &NodeProcess, request: &str) -> String {
     let response = RefCell::new(String::new());
     node.wait_until("able to decide", || {
@@ -105,7 +106,7 @@ fn session_and_pending_ticket_survive_node_kill() {
     let ticket = request_ticket(&third, &cookies);
     assert_eq!(validate(&second, &ticket), "yes\ncasuser");
 
-    // The link to a killed node outlasts its detection by some seconds.
+    // The link to a killed node stays open for a few seconds after the failure is detected.
     second.wait_until("aware of the failure", || {
         castor(&["status", "--socket", second.socket()]).code == 3
     });

@@ -1,4 +1,4 @@
-//! An operator prepares the metadata for a federation, sends it, and keeps it right.
+//! Tests the commands that prepare IdP metadata for a federation and check the published copy.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -32,12 +32,13 @@ const SETTINGS: [(&str, &str); 13] = [
     ("federation.sirtfi", "2"),
 ];
 
-/// A node with a key, and an MDQ server. That server is also the node's public address, where it speaks no TLS.
+/// A node with a signing key, and a mock MDQ server. The server is also at the node's public URL,
+/// but has no TLS.
 struct FederationMember {
     dir: ClusterDir,
     node: NodeProcess,
     mdq: String,
-    /// What the server has of the node.
+    /// The node's metadata as the MDQ server publishes it.
     published: Arc<Mutex<Option<String>>>,
 }
 
@@ -89,7 +90,7 @@ impl FederationMember {
         output.stdout
     }
 
-    /// The numbers of the points with this result.
+    /// Runs `saml metadata check` and returns the numbers of the checks with this result.
     fn checks_with_result(&self, options: &[&str], result: &str) -> Vec<u64> {
         let output = self.run(&[&["saml", "metadata", "check", "--json"], options].concat());
         let report: Value = serde_json::from_str(&output.stdout).expect(&output.stderr);
@@ -129,7 +130,7 @@ fn serve(listener: &TcpListener, published: &Mutex<Option<String>>) {
     }
 }
 
-/// A copy without keys and addresses, signed with one of the sample keys.
+/// Returns metadata without keys or endpoints, signed with one of the sample keys.
 fn empty_metadata(signer: &str) -> String {
     let read = |kind| std::fs::read_to_string(sample(&format!("{signer}.{kind}"))).unwrap();
     let attributes = [("ID", "_copy"), ("entityID", ENTITY_ID)];
@@ -230,7 +231,8 @@ fn doctor_checks_metadata_published_by_federation() {
     assert!(member.doctor().contains("Services refuse every login"));
     let copy_args = ["--copy", &member.mdq, "--certificate", &certificate];
     assert!(member.checks_with_result(&copy_args, "wrong").contains(&16));
-    // With this certificate no service of the federation would be known.
+    // If the signature does not match the configured certificate, no SP of the federation can be
+    // loaded.
     *member.published.lock().unwrap() = Some(empty_metadata("ec"));
     assert!(member.checks_with_result(&[], "wrong").contains(&16));
 }

@@ -1,4 +1,4 @@
-//! The socket of the help desk: who gets one, and which commands work there.
+//! Tests when the help desk socket exists, and which commands it allows.
 
 use std::os::unix::fs::PermissionsExt as _;
 

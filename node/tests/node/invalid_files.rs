@@ -1,4 +1,5 @@
-//! Files with mistakes: only the wrong entries are ignored, and disabled people lose access.
+//! Tests files with errors. Only the invalid entries are ignored, and disabled users still lose
+//! access.
 
 use crate::support::{ClusterDir, NodeProcess, castor, get, log_in, try_login};
 

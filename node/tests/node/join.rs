@@ -4,7 +4,8 @@ use super::support::{
     ClusterDir, CommandOutput, NodeProcess, castor, castor_with_input, get, log_in,
 };
 
-/// What every joined host gets with the token. The paths are relative to its own folder.
+/// The configuration that the token delivers to every host. Paths are relative to the host's
+/// folder.
 const CONFIG: &str = "[node]\nstate_folder = \"state\"\n\
     [http]\nlisten = \"127.0.0.1:0\"\ndrain_delay = \"0s\"\n\
     [ops]\nlisten = \"127.0.0.1:0\"\nadmin_socket = \"admin.sock\"\n\
@@ -53,7 +54,7 @@ fn join_and_start(dir: &ClusterDir, name: &str, token: &str, seed: &NodeProcess)
     node
 }
 
-/// The first node of a new cluster, with one session.
+/// Starts the first node of a new cluster and creates one session.
 fn start_first_node(dir: &ClusterDir, token: &str) -> NodeProcess {
     expect_success(join(dir, "cas1", token, &[]));
     let node = dir.existing_node("cas1").start();
@@ -264,7 +265,7 @@ fn token_is_renewed_live_and_old_token_is_rejected() {
 
 #[test]
 fn single_node_keeps_keys_and_bans_across_token_renewal() {
-    // A pod gets all its files anew. A host keeps them.
+    // A pod recreates all its files, while a host keeps them.
     for options in [&["--force"][..], &[]] {
         let dir = ClusterDir::new();
         let mut token = new_token(&dir, &[]);
@@ -364,7 +365,8 @@ fn backup_works_through_stdout_and_stdin() {
 
 #[test]
 fn foreign_state_folder_is_rejected_and_untouched() {
-    // Release 0.2 wrote the file `keys` only after a rotation, and ignored that of another ring.
+    // Release 0.2 wrote the file `keys` only after a rotation, and ignored one from another key
+    // ring.
     for has_keys_file in [true, false] {
         let dir = ClusterDir::new();
         let token = new_token(&dir, &[]);

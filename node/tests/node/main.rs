@@ -203,7 +203,7 @@ fn second_signal_stops_immediately() {
     let dir = ClusterDir::new();
     let mut node = dir.node("cas1").start();
     node.wait_ready();
-    // A request that never ends delays a soft stop for the whole grace period.
+    // A request that never completes delays a graceful shutdown for the whole grace period.
     let mut stuck = std::net::TcpStream::connect(&node.http).unwrap();
     let head = b"POST /cas/login HTTP/1.1\r\nHost: t\r\nContent-Length: 9\r\n\
         Content-Type: application/x-www-form-urlencoded\r\n\r\na=";
@@ -235,7 +235,7 @@ fn in_flight_request_completes_before_shutdown() {
     });
     node.signal("TERM");
     node.wait_until("drained", || node.log().contains("\"drained\""));
-    // On a busy machine, a sign-in may wait this long for its password check.
+    // On a busy machine, a login may wait this long for its password check.
     let drained = castor_util::clock::monotonic();
     node.wait_until("some seconds later", || drained.elapsed().as_secs() >= 5);
     slow.write_all(b"1234567").unwrap();
@@ -292,7 +292,7 @@ fn startup_errors_print_one_line_and_exit_with_two_if_permanent() {
             "ops.admin_group",
             "/etc/group",
         ),
-        // A mount or a tool may bring them a moment later.
+        // A missing file may be temporary, because a mount or a tool may provide it a moment later.
         (1, "cluster.key=/none", "cluster.key: /none", "castor pki"),
         (1, "cluster.key=EMPTY", "cluster.key", "PEM"),
         (

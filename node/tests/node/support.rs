@@ -15,7 +15,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PASSWORD: &str = "secret horse";
 
-/// The output of a command.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     pub(crate) code: i32,
@@ -53,7 +52,7 @@ pub(crate) fn castor_with_input(args: &[&str], input: &str) -> CommandOutput {
     }
 }
 
-/// A group of this machine that this process is not in.
+/// Returns a group of this machine that this process is not a member of.
 pub(crate) fn other_group() -> String {
     let membership = rustix::process::getgroups().unwrap();
     let membership = |gid: u32| gid == 0 || membership.iter().any(|group| group.as_raw() == gid);
@@ -66,7 +65,7 @@ pub(crate) fn other_group() -> String {
     other.unwrap().to_owned()
 }
 
-/// A folder with a certificate authority, users and service definitions.
+/// A temporary folder with a CA, users and service definitions.
 pub(crate) struct ClusterDir {
     dir: tempfile::TempDir,
 }
@@ -111,7 +110,8 @@ impl ClusterDir {
         std::fs::write(self.path(path), text).unwrap();
     }
 
-    /// Prepares a node; issues its certificate at the first call.
+    /// Prepares a node. The first call for a name issues its certificate and writes its
+    /// configuration.
     pub(crate) fn node(&self, name: &str) -> NodeBuilder {
         let folder = self.path_string(name);
         if !self.path(name).exists() {
@@ -134,7 +134,7 @@ impl ClusterDir {
         self.existing_node(name)
     }
 
-    /// A node whose folder has its configuration.
+    /// Prepares a node whose folder already has a configuration.
     pub(crate) fn existing_node(&self, name: &str) -> NodeBuilder {
         let folder = self.path_string(name);
         NodeBuilder {
@@ -175,7 +175,7 @@ impl NodeBuilder {
         &self.config
     }
 
-    /// Starts the node with one more setting, and waits until it refuses.
+    /// Runs the node with a setting that is expected to prevent its start.
     pub(crate) fn run_until_exit(&self, setting: &str) -> CommandOutput {
         castor(&["serve", "--config", &self.config, "--set", setting])
     }
@@ -217,7 +217,6 @@ impl NodeBuilder {
     }
 }
 
-/// A node's process.
 pub(crate) struct NodeProcess {
     child: RefCell<Child>,
     log: String,
@@ -279,13 +278,13 @@ impl NodeProcess {
     }
 }
 
-/// Status and body of a GET.
+/// Sends a GET request and returns status and body.
 pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
     fetch(address, &request)
 }
 
-/// Status and body of a request with a bearer token and a JSON body.
+/// Sends a request with a bearer token and a JSON body, and returns status and body.
 pub(crate) fn send(address: &str, token: &str, request_line: &str, json: &str) -> (u16, String) {
     let request = format!(
         "{request_line} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
@@ -295,7 +294,7 @@ pub(crate) fn send(address: &str, token: &str, request_line: &str, json: &str) -
     fetch(address, &request)
 }
 
-/// The whole response, with its head; empty if there is none.
+/// Sends a raw request. Returns the raw response, or an empty string on failure.
 pub(crate) fn exchange(address: &str, request: &str) -> String {
     let mut response = String::new();
     let result = TcpStream::connect(address).and_then(|mut stream| {
@@ -313,13 +312,13 @@ fn fetch(address: &str, request: &str) -> (u16, String) {
     (code.unwrap_or(0), body.to_owned())
 }
 
-/// Signs `casuser` in at a node.
+/// Logs in as `casuser`.
 pub(crate) fn log_in(node: &NodeProcess) {
     let (code, page) = try_login(node);
     assert_eq!(code, 200, "{page}");
 }
 
-/// Status and page of a sign-in of `casuser` at a node.
+/// Tries to log in as `casuser`, and returns status and body.
 pub(crate) fn try_login(node: &NodeProcess) -> (u16, String) {
     fetch(&node.http, &build_login_request(node))
 }

@@ -1,4 +1,5 @@
-//! Lists that are cut off or empty for a while, as by a copy that failed: nobody loses a session or an application.
+//! Tests that a truncated users file or an empty services folder, as after a failed copy, removes
+//! no session or service.
 
 use std::fmt::Write as _;
 
@@ -6,7 +7,7 @@ use serde_json::Value;
 
 use crate::support::{ClusterDir, NodeProcess, castor, get, log_in};
 
-/// People beside the one that signs in.
+/// Returns entries for `size` more users, with the password hash from `original`.
 fn extra_users(original: &str, size: usize) -> String {
     let hash = original.split('"').nth(3).unwrap();
     let mut text = String::new();
@@ -103,7 +104,7 @@ fn empty_services_folder_removes_no_service() {
         status(&node).contains("2 of 2 definitions are missing")
     });
     assert!(is_registered(2) && is_registered(3));
-    // The folder that is there now is watched, too.
+    // The replacement folder is watched too.
     write_definitions();
     node.wait_until("back", || {
         is_registered(1) && !status(&node).contains("degraded")

@@ -1,4 +1,5 @@
-//! Other providers on the command line, with two nodes: the browser uses one, and the operator asks the other.
+//! Tests the commands for external IdPs with two nodes: the browser uses one, and the operator the
+//! other.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -31,7 +32,7 @@ fn start(dir: &ClusterDir, name: &str, seed: Option<&NodeProcess>) -> NodeProces
     node
 }
 
-/// Opens a link through the proxy that names this person, and follows it once.
+/// Opens `link` as a proxy that asserts `user`, and follows one redirect.
 fn open_via_proxy(node: &NodeProcess, link: &str, user: &str) {
     let get = |url: &str, cookie: &str| {
         let mut stream = TcpStream::connect(&node.http).unwrap();
@@ -58,7 +59,7 @@ fn open_via_proxy(node: &NodeProcess, link: &str, user: &str) {
     get(header("location: "), header("set-cookie: "));
 }
 
-/// Runs a trial at the first node, and signs in through this one.
+/// Runs `accounts test --upstream` at the first node, and logs in through `node`.
 fn run_test_login(
     dir: &ClusterDir,
     (node, user): (&NodeProcess, &str),

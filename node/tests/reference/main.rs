@@ -16,7 +16,6 @@ mod version;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The repository.
 fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -26,7 +25,7 @@ fn read(path: &str) -> String {
         .unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Every page below these files and folders, with its path from the root.
+/// Returns the path and text of every Markdown page under `roots`.
 fn read_pages(roots: &[String]) -> Vec<(PathBuf, String)> {
     let mut pages = Vec::new();
     let mut pending: Vec<PathBuf> = roots.iter().map(PathBuf::from).collect();
@@ -43,7 +42,7 @@ fn read_pages(roots: &[String]) -> Vec<(PathBuf, String)> {
     pages
 }
 
-/// Each text between `before` and the next `after`.
+/// Returns each text between `before` and the next `after`.
 fn all_between<'a>(text: &'a str, before: &str, after: &str) -> Vec<&'a str> {
     let pieces = text.split(before).skip(1);
     let matches: Vec<&str> = pieces
@@ -53,7 +52,7 @@ fn all_between<'a>(text: &'a str, before: &str, after: &str) -> Vec<&'a str> {
     matches
 }
 
-/// The part of a page below a heading, up to the next one of the same level.
+/// Returns the text under `heading`, up to the next heading of the same level.
 fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let (_, rest) = page
         .split_once(heading)
@@ -62,7 +61,7 @@ fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     rest.split(&format!("\n{level} ")).next().unwrap()
 }
 
-/// The words in code style in the first cells of all tables.
+/// Returns the code spans in the first column of all tables.
 fn first_cells(text: &str) -> BTreeSet<String> {
     let rows = text.lines().filter(|line| line.starts_with("| "));
     let cells = rows.filter_map(|row| row.split(" | ").next());
@@ -131,12 +130,11 @@ fn every_operator_endpoint_is_documented() {
     let mut served = to_set(all_between(&actuator, "at(\"", "\""));
     served.extend(to_set(all_between(&admin, "{}/actuator", "\"")));
     served.remove("");
-    // The program refuses it in the same way as every other change of a definition, without a route of its own.
+    // This path has no route of its own. It is refused like every other change of a definition.
     served.insert("/registeredServices/import".to_owned());
     assert_same_set("actuator", &served, &paths(section(&page, "\n## Actuator")));
 }
 
-/// The first cells of the table of exit codes.
 fn exit_codes(page: &str) -> BTreeSet<String> {
     let table = all_between(page, "| exit code | meaning |\n|---|---|\n", "\n\n");
     let rows = table.into_iter().flat_map(str::lines);
@@ -174,7 +172,7 @@ fn every_exit_code_is_documented() {
     );
 }
 
-/// Names that look like keys and are files.
+/// Names with these extensions look like settings, but are files.
 const FILE_EXTENSIONS: [&str; 6] = [".css", ".json", ".key", ".log", ".pem", ".toml"];
 
 #[test]
@@ -185,7 +183,7 @@ fn every_setting_in_the_manual_exists() {
         .filter_map(|key| key.split('.').next())
         .collect();
     assert!(sections.len() > 10, "{sections:?}");
-    // The keys within the table of a provider have their own page.
+    // The settings of an external IdP have their own page.
     let idp_settings = first_cells(&read("docs/reference/authentication.md"));
     let exists = |name: &str| {
         let in_file = name.strip_suffix("_file").unwrap_or(name);

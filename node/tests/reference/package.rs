@@ -1,11 +1,11 @@
-//! Links between pages as somebody has them who unpacked a release: `.ci/build-packages` copies only a part of the
-//! repository.
+//! Checks the links between pages in an unpacked release, for which `.ci/build-packages` copies
+//! only part of the repository.
 
 use std::path::{Path, PathBuf};
 
 use crate::{read, read_pages};
 
-/// What the package has of the repository.
+/// Returns the repository paths that the package contains.
 fn packaged_paths() -> Vec<String> {
     let script = read(".ci/build-packages").replace("\\\n", " ");
     let copies = script
@@ -18,7 +18,7 @@ fn packaged_paths() -> Vec<String> {
         .collect()
 }
 
-/// Targets of relative links outside code.
+/// Returns the targets of the relative links outside code blocks.
 fn links(text: &str) -> Vec<&str> {
     let prose = text.split("\n```").step_by(2);
     let pieces = prose.flat_map(|prose| prose.split("](").skip(1));

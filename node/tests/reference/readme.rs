@@ -2,14 +2,14 @@
 
 use crate::{read, section};
 
-/// The cells of each table row, except those that only separate the head from the body.
+/// Returns the cells of each table row, skipping the delimiter rows.
 fn parse_rows(text: &str) -> Vec<Vec<&str>> {
     let rows = text.lines().filter_map(|line| line.strip_prefix("| "));
     rows.map(|row| row.split('|').map(str::trim).collect())
         .collect()
 }
 
-/// Numbers such as `2,405`, `43.5` and `6.6.12`.
+/// Finds numbers such as `2,405`, `43.5` and `6.6.12`.
 fn find_numbers(text: &str) -> Vec<&str> {
     let words = text.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | ','));
     let numbers = words.map(|word| word.trim_matches(['.', ',']));

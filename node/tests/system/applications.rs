@@ -1,4 +1,5 @@
-//! The applications of the demo: by CAS, SAML and OpenID Connect with one session, and the page that needs a second factor.
+//! Tests the demo's services: SSO across CAS, SAML and OpenID Connect, and the page that requires
+//! MFA.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const APEREO_KEY_EXPORT: &str =
 const PRIVATE_KEY: &str =
     "MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCBKxjPQmGZQJRUE000Ten4gXnGZLPTXV7yuZ2U0WFRiuQ";
 
-/// Time for a request to sign out that has to be repeated.
+/// Long enough for a logout request to be retried.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BROWSER_OPTIONS: BrowserOptions = BrowserOptions {
     width: 1000,
@@ -31,7 +32,7 @@ fn wait_for_text(browser: &Chromium, text: &str) {
     });
 }
 
-/// Whether opening the application ends at the login page.
+/// Waits until opening `service` leads to the login page.
 fn wait_for_login_form(browser: &Chromium, service: &str) {
     wait::until("the application has ended its session", TIMEOUT, || {
         browser.navigate(service);
@@ -46,7 +47,7 @@ fn sso_and_single_logout_span_all_protocols() {
     let cluster = &demo.cluster;
     let browser = Chromium::open(&BROWSER_OPTIONS);
     let services = [&cluster.app, &cluster.saml_app, &cluster.oidc_app];
-    // The sign-out begins at each of them.
+    // Each service initiates the logout once.
     for (first, last) in [(0, 1), (1, 2), (2, 0)] {
         browser.navigate(services[first]);
         wait_for_text(&browser, "name=\"password\"");
@@ -77,7 +78,7 @@ fn sso_and_single_logout_span_all_protocols() {
     log_in_with_totp(&demo);
 }
 
-/// Connects an application as operators do, and signs in there.
+/// Registers an OIDC client on the command line, and waits until every node accepts its requests.
 fn check_oidc_client_registration(demo: &DemoCluster) {
     let run = |command: &[&str], code: i32| {
         let output = demo.admin(0, command);
@@ -126,8 +127,8 @@ fn check_oidc_client_registration(demo: &DemoCluster) {
     });
 }
 
-/// Signs in with a security key that another server has registered. The node that took the password dies before the key is
-/// touched.
+/// Logs in with a security key imported from Apereo CAS. The node that checked the password is
+/// killed before the key is used.
 fn check_imported_key_survives_node_failure(demo: &mut DemoCluster, browser: &Chromium) {
     let import = [
         "factors",
@@ -169,7 +170,7 @@ fn check_imported_key_survives_node_failure(demo: &mut DemoCluster, browser: &Ch
     wait_for_text(browser, "Blue key");
 }
 
-/// Signs in with password and code for the page that needs both.
+/// Opens the page that requires MFA, and logs in with password and TOTP code.
 fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     let cluster = &demo.cluster;
     let factors = cluster.factors.as_ref().expect("the user has a factor");
@@ -184,11 +185,11 @@ fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     let page = user.log_in_as(&cluster.front, &protected_url, name, password);
     assert!(page.body.contains("name=\"code\""), "{}", page.body);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
-    // The present code may have been used to set up the app.
+    // The current code may already have been used for enrollment.
     let code = TotpSecret::from_base32(&factors.totp_secret)
         .expect("a secret")
         .code(step + 1);
-    // The form for recovery codes has the same ones.
+    // The recovery code form repeats the same hidden fields.
     let mut fields = page.hidden_fields();
     fields.truncate(fields.len() / 2);
     fields.push(("code".to_owned(), code.to_string()));
@@ -200,7 +201,7 @@ fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     user
 }
 
-/// As the application writes it.
+/// Returns the login URL in the encoding that the demo service uses.
 fn expected_login_url(front: &str, service: &str) -> String {
     let service = service.replace(':', "%3A").replace('/', "%2F");
     format!("{front}/login?service={service}")

@@ -1,4 +1,4 @@
-//! Attributes of people from real databases and from a file.
+//! Tests attribute sources: real databases and a file.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::demo::{DemoCluster, READY_TIMEOUT, castor};
 use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/attributes";
-/// The application gets all attributes.
+/// A service that receives all attributes.
 const DEFINITION: &str = r#"{
   "@class": "org.apereo.cas.services.CasRegisteredService",
   "serviceId": "http://127.0.0.1:8001/attributes",
@@ -19,7 +19,7 @@ const DEFINITION: &str = r#"{
   "attributeReleasePolicy": { "@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy" }
 }"#;
 
-/// The attributes that an application gets about the user of the demo.
+/// Logs in as the demo user and returns the attributes that the service receives.
 fn released_attributes(demo: &DemoCluster) -> Value {
     let cluster = &demo.cluster;
     let (name, password) = (&cluster.username, &cluster.password);
@@ -120,7 +120,8 @@ fn attributes_from_databases_and_files_are_released() {
     let previewed = &report["application"]["user"]["attributes"];
     assert_eq!(previewed["role"], released["role"], "{report}");
 
-    // While a source does not answer, sign-ins go on without it if it is optional, and fail if it is not.
+    // If a source does not respond, logins succeed without it if it is optional, and fail
+    // otherwise.
     roles.process.signal_group("STOP");
     assert_eq!(released_attributes(&demo)["role"], Value::Null);
     users.process.signal_group("STOP");
@@ -133,7 +134,7 @@ fn attributes_from_databases_and_files_are_released() {
     };
     let started_at = wait::now();
     assert_eq!(log_in(), 503);
-    // After 10 s it would be the timeout of the request, not that of the source.
+    // At 10 s the request timeout would have fired instead of the source's timeout.
     assert!(
         started_at.elapsed() < Duration::from_secs(9),
         "{:?}",
@@ -144,13 +145,13 @@ fn attributes_from_databases_and_files_are_released() {
     wait::until("people sign in again", READY_TIMEOUT, || {
         (log_in() == 302).then_some(())
     });
-    // The node asks an optional source again after a while.
+    // The node retries an optional source after a while.
     wait::until("roles are there again", READY_TIMEOUT, || {
         (released_attributes(&demo)["role"] == json!(["reader", "writer"])).then_some(())
     });
 }
 
-/// What the sources know about a user of a users file, without a running node.
+/// Resolves a user's attributes with `castor accounts test`, without a running node.
 fn resolve_attributes(name: &str, sources: &str) -> Value {
     let folder = tempfile::tempdir().expect("a folder");
     let hash = "$argon2id$v=19$m=8,t=1,p=1$2OOjQh3X6nYNpffb3z2E8g$xSVKLjHgwyfQE3Cey5VPtJYGdO/Vo/zkRmS17V5R+ug";
@@ -183,7 +184,8 @@ fn lookup_works_in_latin1_table() {
         ("jörg", "uid = {user}", json!(["Archive"])),
         ("Eva", "uid = LOWER({user})", json!(["Press"])),
         ("JÖRG", "uid = LOWER({user})", json!(["Archive"])),
-        // These are other people, although MariaDB's usual comparison does not tell them apart.
+        // These are different users, although MariaDB's default collation treats the names as
+        // equal.
         ("Eva", "uid = {user}", Value::Null),
         ("jorg", "uid = {user}", Value::Null),
     ] {
@@ -202,7 +204,7 @@ fn lookup_works_through_pgbouncer() {
     let (_pooler, port) = users.start_pgbouncer();
     let url = format!("postgresql://{USER}@localhost:{port}/postgres");
     let query = "query = \"SELECT unit, current_setting('statement_timeout') AS most FROM person WHERE uid = {user}\"";
-    // The next one gets the connection to the database that the one before has used.
+    // Each run reuses the server connection of the previous one.
     for _ in 0..3 {
         let attributes = resolve_attributes("ada", &source_config(&users, "people", &url, query));
         assert_eq!(attributes, json!({ "unit": ["Physics"], "most": ["3s"] }));

@@ -1,4 +1,4 @@
-//! Nodes that are killed and restarted behind a balancer, while people sign in and use an application.
+//! Kills and restarts nodes behind a load balancer while users log in and validate tickets.
 //!
 //! `-- --nocapture` prints how many requests failed.
 
@@ -19,7 +19,7 @@ const SETTINGS: [&str; 5] = [
     "--set",
     "tickets.st.life=60s",
 ];
-/// Longer than a balancer that asks every 5 s needs to notice that a node is gone.
+/// Long enough for a load balancer that checks every 5 s to detect a failed node.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn assert_invariants(stats: &LoadStats) {
@@ -38,7 +38,7 @@ fn wait_for_haproxy(demo: &DemoCluster, message: &str) {
     });
 }
 
-/// The configuration of the manual, without everything that sends a request again or reacts to more than the checks.
+/// Removes retries and passive health checks from the manual's configuration.
 fn without_retries(text: &str) -> String {
     let kept = text.lines().filter(|line| {
         let line = line.trim_start();
@@ -71,7 +71,7 @@ fn haproxy_hides_node_kill_and_rolling_restart() {
     });
     println!("killed: {stats:?}");
     assert_invariants(&stats);
-    // The dead node may just have checked a password.
+    // A password request that was in flight at the killed node is not retried.
     assert_eq!(stats.failed, stats.failed_logins, "{stats:?}");
     let stats = run_under_load(&mut demo, &front, APP, |demo| {
         for node in 0..demo.cluster.nodes.len() {

@@ -1,4 +1,4 @@
-//! Hosts whose clocks are wrong: all of them until they are corrected, or one from its start.
+//! Tests wrong host clocks: on all hosts until they are corrected, or on one host from its start.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const HOUR_MS: f64 = 3_600_000.0;
 /// How long after the correction every node must report the right time.
 const CORRECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time of the sign-in that this node reports, in milliseconds.
+/// Returns the login time that this node reports at validation.
 fn authentication_date_ms(demo: &DemoCluster, node: usize, user: &mut UserAgent) -> f64 {
     let base = &demo.cluster.nodes[node].url;
     let ticket = user.next_ticket(base, APP);
@@ -75,12 +75,12 @@ fn totp_works_when_one_node_starts_with_wrong_clock() {
     let file = folder.path().join("clock");
     let mut demo = DemoCluster::start_with(&["--set", "http.rest=true"]);
     let first_step = codes::current_step();
-    // By its name, this node is the first that is asked about each code.
+    // Because of its name, this node is the first to be asked about each code.
     demo.kill(0);
     std::fs::write(&file, "+3600\n").expect("the clock is set");
     demo.restart_with_clock_offset(0, &file);
     demo.wait_ready(0);
-    // The demo has used a code to set up the app, and perhaps the one after it.
+    // The demo has used one code for enrollment, and possibly the next one.
     codes::wait_for_step_after(first_step + 1);
     for (node, step_offset) in [(1, 0), (0, 1)] {
         let response = codes::log_in(&demo, node, codes::current_step() + step_offset);

@@ -1,4 +1,5 @@
-//! The console for operators in a real browser: on a large and a small screen, by keyboard, and without scripts.
+//! Tests the console in a real browser: on a large and a small screen, by keyboard, and without
+//! scripts.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ const END_ALL: &str = "form[action$='/sessions/end'] .button-danger";
 fn operator_finds_user_and_ends_sessions() {
     let demo = DemoCluster::start();
     let cluster = &demo.cluster;
-    // Every node refuses something, and any of them knows about it.
+    // Cause a refusal on every node. A search at one node must find them all.
     for node in &cluster.nodes {
         demo.client().get(&login_url(&node.url, UNKNOWN_SERVICE));
     }
@@ -94,7 +95,7 @@ fn operator_finds_user_and_ends_sessions() {
     }
 }
 
-/// Chooses the file with its metadata, and saves what Castor reads there.
+/// Uploads an SP's metadata and saves the resulting definition.
 fn register_saml_sp(operator: &Chromium, console: &str, width: u32) {
     let entity_id = format!("https://wiki-{width}.example.org/sp");
     let metadata = format!(

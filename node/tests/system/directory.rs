@@ -1,4 +1,4 @@
-//! People of a real directory: OpenLDAP, as started by `castor demo --ldap`.
+//! Tests logins against OpenLDAP, as started by `castor demo --ldap`.
 
 use std::time::Duration;
 
@@ -46,7 +46,8 @@ fn ldap_users_log_in_and_see_account_problems() {
     assert!(
         expect_refusal(&ldap.expired_username, &ldap.password).contains("password has expired")
     );
-    // Without the password, the page says nothing about the account. A locked account cannot prove a password.
+    // The account's state is disclosed only after a correct password, which cannot be verified for
+    // a locked account.
     let generic_error = "user name or password is not right";
     for (name, password) in [
         (ldap.expired_username.as_str(), "wrong"),
@@ -103,7 +104,7 @@ fn filter_cannot_select_another_users_entry() {
             .to_owned()
     };
     assert_eq!(try_with("(uid={user})"), "the password is right");
-    // This filter finds another user than the one whose name was typed.
+    // This filter matches a different user than the one who logs in.
     let other = format!("(&(uid={})(!(uid={{user}})))", ldap.locked_username);
     assert!(try_with(&other).starts_with("several entries"));
 }
@@ -168,10 +169,11 @@ fn ldap_settings_reload_without_restart() {
     wait::until("the new value is there", Duration::from_secs(10), || {
         (attributes()["mail"][0] == "ada").then_some(())
     });
-    // The connections of the new table appear in the metrics, once.
+    // The connections of the reloaded source appear in the metrics, once.
     assert!(demo.metric(0, "castor_ldap_connections") >= 1.0);
 
-    // After a mistake the earlier table stays in force, and the node says so.
+    // After an invalid change, the previous settings stay in effect and the node reports itself as
+    // degraded.
     for (key, wrong) in [
         ("base", "ou=nowhere,dc=example,dc=edu"),
         ("bind_password_file", "/nowhere"),

@@ -1,4 +1,4 @@
-//! `castor doctor` on a cluster that is sound, and on the same one with real faults.
+//! Runs `castor doctor` on a healthy cluster, and again after introducing faults.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::support::demo::{DemoCluster, READY_TIMEOUT, signal};
 use crate::support::wait;
 
-/// What the machine of the test may lack.
+/// Findings that depend on the test machine.
 const HOST_FINDINGS: [&str; 3] = ["disk-space", "file-limit", "receive-buffer"];
 
-/// The exit code and the answer of the first node.
+/// Returns the exit code and the report of the first node.
 fn run_doctor(demo: &DemoCluster) -> (Option<i32>, Value) {
     let mut command = vec!["doctor", "--json"];
     command.extend(HOST_FINDINGS.iter().flat_map(|code| ["--accept", code]));
@@ -20,7 +20,7 @@ fn run_doctor(demo: &DemoCluster) -> (Option<i32>, Value) {
     (output.status.code(), report.unwrap_or_default())
 }
 
-/// The codes of the findings that count.
+/// Returns the codes of the findings that are not accepted.
 fn finding_codes(report: &Value) -> BTreeSet<&str> {
     let findings = report["findings"].as_array().into_iter().flatten();
     let unaccepted = findings.filter(|finding| finding["accepted"] == false);
@@ -29,7 +29,7 @@ fn finding_codes(report: &Value) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Gives the first node other definitions than the others have, and another setting.
+/// Gives the first node definitions and a setting that differ from those of its peers.
 fn diverge_first_node(demo: &mut DemoCluster) {
     let folder = demo.folder().join("other-services");
     fs::create_dir(&folder).expect("a folder");
@@ -50,7 +50,7 @@ fn diverge_first_node(demo: &mut DemoCluster) {
     demo.restart(0);
 }
 
-/// Lets nginx hand on the request id of the client.
+/// Misconfigures nginx so that it passes on the client's request id.
 fn forward_client_request_ids(demo: &DemoCluster) {
     let folder = demo.folder().join("nginx");
     let path = folder.join("nginx.conf");
@@ -72,7 +72,7 @@ fn doctor_finds_real_faults_and_none_in_healthy_cluster() {
 
     diverge_first_node(&mut demo);
     forward_client_request_ids(&demo);
-    // The first node must have met the others before one of them stops: it forgot them with its restart.
+    // The restarted node must rediscover its peers before one of them is killed.
     demo.wait_ready(0);
     demo.kill(2);
     let expected = [

@@ -1,4 +1,4 @@
-//! Service definitions that the cluster keeps itself: they reach all nodes, and survive every failure.
+//! Tests that service definitions stored in the cluster reach all nodes and survive failures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,7 +29,6 @@ fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Whether people may sign in to the wiki at this node.
 fn wiki_is_registered(demo: &DemoCluster, node: usize) -> bool {
     let url = login_url(&demo.cluster.nodes[node].url, WIKI);
     demo.client().get(&url).is_login_form()
@@ -58,7 +57,7 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
     run(&demo, 0, &["services", "put", &file]);
     wait_for_wiki(&demo, true);
 
-    // All nodes end at once, and two of them lose their disks.
+    // Kill all nodes, and wipe the disks of two.
     for node in 0..3 {
         demo.kill(node);
     }
@@ -72,7 +71,7 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
         "ready nodes have it"
     );
 
-    // A node that was away does not bring back what was deleted meanwhile.
+    // A node that was down must not resurrect a deleted definition.
     demo.kill(2);
     run(&demo, 1, &["services", "delete", "7001"]);
     demo.restart(2);
@@ -88,7 +87,7 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
     run(&demo, 2, &["services", "restore", "7001", &first]);
     wait_for_wiki(&demo, true);
 
-    // A file wins.
+    // A file takes precedence.
     let other_definition = definition(7001, "Wiki", "^https://elsewhere\\.example\\.org/.*");
     let override_file = demo.folder().join("services/Wiki-7001.json");
     fs::write(&override_file, other_definition).expect("the folder of all nodes");
@@ -149,7 +148,7 @@ fn conflicting_edits_in_partition_converge_and_are_reported() {
     wait_for_duplicate_warning(&demo, &duplicates);
 }
 
-/// Connects a SAML application that wants mail addresses as names, and returns the id of its definition.
+/// Registers an SP that uses mail addresses as NameIDs, and returns the id of its definition.
 fn add_saml_sp(demo: &DemoCluster, node: usize, name: &str) -> String {
     let metadata = format!(
         "<EntityDescriptor xmlns='urn:oasis:names:tc:SAML:2.0:metadata' entityID='{JOURNALS}'><SPSSODescriptor \
@@ -171,7 +170,7 @@ fn add_saml_sp(demo: &DemoCluster, node: usize, name: &str) -> String {
     id
 }
 
-/// Waits until every node names both definitions of an application, and counts the older one.
+/// Waits until every node reports both definitions of the SP and uses the older one.
 fn wait_for_duplicate_warning(demo: &DemoCluster, [older, newer]: &[String; 2]) {
     let expected = format!(
         "the oldest, Older (definition {older}), is used: delete Newer (definition {newer})"
@@ -198,7 +197,7 @@ fn store(demo: &DemoCluster, node: usize, id: u32, name: &str) -> Option<()> {
     response.starts_with("HTTP/1.1 200").then_some(())
 }
 
-/// Makes the library that forgets what was not flushed.
+/// Compiles the preload library that keeps a copy of the document files at each flush.
 fn build_power_loss_library(demo: &DemoCluster) -> PathBuf {
     let library = demo.folder().join("forgetful.so");
     let source = concat!(
@@ -215,7 +214,7 @@ fn build_power_loss_library(demo: &DemoCluster) -> PathBuf {
     library
 }
 
-/// Gives the files of the documents back as they were at their last flush.
+/// Reverts the document files to their state at the last flush.
 fn discard_unflushed_writes(demo: &DemoCluster, node: usize) {
     for part in ["documents", "documents-wal"] {
         let file = state_folder(demo, node).join(part);
@@ -228,7 +227,7 @@ fn discard_unflushed_writes(demo: &DemoCluster, node: usize) {
     }
 }
 
-/// How many changes are made; DOCUMENT_CHANGES makes it longer.
+/// Returns the number of changes to make, which `DOCUMENT_CHANGES` overrides.
 fn change_count() -> u32 {
     let value = std::env::var("DOCUMENT_CHANGES").ok();
     value.map_or(120, |value| value.parse().expect("a number"))
@@ -245,7 +244,8 @@ fn acknowledged_change_survives_power_loss() {
     (0..3).for_each(|node| demo.restart_with(node, &[("LD_PRELOAD", &library)]));
     (0..3).for_each(|node| demo.wait_ready(node));
 
-    // Which definition has which name at least: a later one may have been stored without an acknowledgement.
+    // The last acknowledged change of each definition. A later one may have been stored without an
+    // acknowledgment.
     let mut acknowledged: BTreeMap<u32, u32> = BTreeMap::new();
     let total = change_count();
     let mut down = None;
@@ -254,7 +254,7 @@ fn acknowledged_change_survives_power_loss() {
         if store(&demo, node, id, &number.to_string()).is_some() {
             acknowledged.insert(id, number);
         }
-        // One node after the other loses its power, and comes back.
+        // The nodes lose power in turn, and restart.
         match number % 40 {
             10 => {
                 let victim = (number / 40) as usize % 3;
@@ -271,7 +271,7 @@ fn acknowledged_change_survives_power_loss() {
         }
     }
     assert!(acknowledged.len() == 20, "{acknowledged:?}");
-    // All lose it at once.
+    // All nodes lose power at once.
     for node in (0..3).filter(|node| down != Some(*node)) {
         demo.kill(node);
         discard_unflushed_writes(&demo, node);

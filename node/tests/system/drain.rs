@@ -17,7 +17,8 @@ fn draining_node_finishes_validations_and_refuses_logins() {
     let node = cluster.nodes[0].url.clone();
     let mut user = demo.client();
     let before = user.log_in(cluster, &node, APP);
-    // Proxies learn first that the node leaves. Until they have noticed, nobody is refused.
+    // The health check fails first. Logins are still accepted until proxies have had time to
+    // notice.
     let output = std::thread::scope(|scope| {
         let drain = scope.spawn(|| demo.admin(0, &["drain"]));
         let health = format!("{node}/actuator/health/readiness");

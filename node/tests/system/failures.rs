@@ -1,4 +1,4 @@
-//! People must not notice nodes that fail, stop or return.
+//! Tests that users do not notice nodes that fail, stall or return.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/failures";
 
-/// Signs on and validates through the proxy.
+/// Obtains and validates a ticket through the proxy.
 fn assert_sso_works(demo: &DemoCluster, user: &mut UserAgent) {
     let front = &demo.cluster.front;
     let ticket = user.next_ticket(front, APP);
@@ -107,7 +107,7 @@ fn suspended_node_does_not_make_peers_unready() {
     let mut user = demo.client();
     let node = demo.cluster.nodes[0].url.clone();
     signal("STOP", stopped);
-    // Waits until the failure is noticed, and checks the other nodes all the time.
+    // Wait until the failure is detected, checking the other nodes throughout.
     let noticed = wait::poll(READY_TIMEOUT, || {
         assert!(
             demo.is_ready(0) && demo.is_ready(1),
@@ -130,7 +130,7 @@ fn suspended_node_does_not_make_peers_unready() {
     demo.wait_ready(2);
 }
 
-/// The state of one node in the `/status` of another.
+/// Returns the state of `target` in the `/status` of `observer`.
 fn member_state(demo: &DemoCluster, target: usize, observer: usize) -> String {
     let name = demo.cluster.nodes[target].name.as_str();
     let status = demo.status(observer);
@@ -200,8 +200,8 @@ fn unread_connections(base: &str) -> usize {
     pending.count()
 }
 
-/// A node that was suspended answers the waiting requests before it has contacted the others again. The answer must be
-/// 503, or correct in the whole cluster.
+/// A resumed node handles its queued requests before it has contacted its peers again. Each
+/// response must be 503, or correct for the whole cluster.
 #[test]
 fn resumed_node_never_serves_from_stale_state() {
     let demo = DemoCluster::start();

@@ -1,4 +1,5 @@
-//! A login hook in PHP that hangs, lies and answers 10 MB, in front of three nodes of which one dies during an interrupt.
+//! Tests three nodes with a PHP login hook that hangs or returns invalid or oversized responses.
+//! One node is killed during an interrupt.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -8,7 +9,7 @@ use crate::support::demo::DemoCluster;
 use crate::support::program::{ExternalProcess, free_ports};
 use crate::support::response::BufferedResponse;
 
-/// The query of the service URL says how it behaves.
+/// The query of the service URL selects the hook's behavior.
 const HOOK: &str = r#"<?php
 if (($_SERVER["HTTP_AUTHORIZATION"] ?? "") != "Bearer a-secret-for-the-hook") exit(http_response_code(401));
 $login = json_decode(file_get_contents("php://input"), true);
@@ -80,7 +81,7 @@ fn nginx_waits_for_slow_hook_and_does_not_repeat_failing_one() {
             .map(|node| demo.metric_with_label(node, "castor_hook_verdicts_total", result))
             .sum::<f64>()
     };
-    // The demo has tried logins of its own.
+    // The demo has already made logins of its own.
     let before = total("allow");
     let calls = || [total("allow") - before, total("failed")];
     let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());

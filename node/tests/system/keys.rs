@@ -1,4 +1,4 @@
-//! Changes the keys of a running cluster, and bans a node, while people work.
+//! Tests key rotation, CA replacement and bans in a running cluster.
 
 use std::fs;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-/// The ids of a node's keys with their roles, the current one first.
+/// Returns the id and role of each key of a node, the current one first.
 fn list_keys(demo: &DemoCluster, node: usize) -> Vec<(String, String)> {
     let listed = run(demo, node, &["keys", "list"]);
     let text = |key: &Value, name: &str| key[name].as_str().expect("a text").to_owned();
@@ -30,7 +30,8 @@ fn list_keys(demo: &DemoCluster, node: usize) -> Vec<(String, String)> {
         .collect()
 }
 
-/// People who go from application to application until told to stop. Returns how often they did.
+/// Starts users who obtain and validate tickets until `stop` is set. Each thread returns its ticket
+/// count.
 fn start_load(demo: &DemoCluster, stop: &Arc<AtomicBool>) -> Vec<thread::JoinHandle<usize>> {
     let cluster = &demo.cluster;
     let workers = (0..3).map(|_| {
@@ -125,7 +126,8 @@ fn rotate_and_remove_keys() -> DemoCluster {
         );
     }
 
-    // Without the key that it began under, a session ends, even if its cookie has been sealed anew since.
+    // A session ends when the key that it began under is removed, even if its cookie has been
+    // resealed since.
     for (id, _) in list_keys(&demo, 0).into_iter().skip(1) {
         run(&demo, 0, &["keys", "remove", &id, "--force"]);
     }
@@ -138,7 +140,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
     demo
 }
 
-/// Alone it would be an empty cluster beside the one that people are signed in to.
+/// If the node kept running, it would form an empty cluster next to the one that has the sessions.
 fn check_node_without_shared_key_exits(mut demo: DemoCluster) {
     let offline = demo.cluster.nodes[2].name.clone();
     demo.kill(2);
@@ -183,7 +185,7 @@ fn banned_node_stays_out_and_sessions_survive() {
         after[0], before[0],
         "the node does not have the present key"
     );
-    // A restart of all others does not let it in.
+    // The ban survives a restart of all other nodes.
     for node in [0, 1] {
         demo.kill(node);
         demo.restart(node);

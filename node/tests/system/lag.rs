@@ -18,7 +18,7 @@ const INJECTED_MS: u64 = 200;
 /// Number of batches to observe; one arrives in each delay.
 const BATCHES: usize = 40;
 
-/// After a longer pause between two looks, the test may have missed a batch.
+/// After a longer gap between two samples, the test may have missed a batch.
 const MAX_SAMPLE_GAP_MS: f64 = INJECTED_MS as f64 / 2.0;
 
 /// A position in a stream, and the time when it was reached, in milliseconds.
@@ -37,7 +37,7 @@ impl StreamSample {
     }
 }
 
-/// The observations from outside, in order.
+/// The samples that the test has taken, in order.
 #[derive(Default)]
 struct LagObservations {
     /// The newest position in the stream of the first node.
@@ -46,7 +46,7 @@ struct LagObservations {
     applied: Vec<StreamSample>,
     /// Time of each scrape of the first node, and the lag of the second node that it reported, in milliseconds.
     scraped: Vec<(f64, f64)>,
-    /// Start and end of the times without observations on a busy machine.
+    /// The intervals without samples, which occur on a busy machine.
     gaps: Vec<(f64, f64)>,
 }
 
@@ -81,7 +81,7 @@ impl LagObservations {
             .all(|(begin, end)| to < *begin || *end < from)
     }
 
-    /// When the second node had this position, if that was observed.
+    /// Returns when the second node reached this position, if that was observed.
     fn arrival_time(&self, sequence: u64) -> Option<f64> {
         let index = self.applied.iter().position(|p| p.sequence >= sequence)?;
         let (before, reached) = (
@@ -103,7 +103,7 @@ impl LagObservations {
         arrived.collect()
     }
 
-    /// When this position was created; deltas between two observations are assumed to be evenly spaced.
+    /// Estimates when this position was created, assuming evenly spaced deltas between two samples.
     fn creation_time(&self, sequence: u64) -> Option<f64> {
         let after = self.produced.iter().position(|p| p.sequence >= sequence)?;
         let (before, after) = (
@@ -152,7 +152,7 @@ fn with_write_load<T>(demo: &DemoCluster, watch: impl FnOnce() -> T) -> T {
             }
         });
         let result = catch_unwind(AssertUnwindSafe(watch));
-        // Also after a failure, or the writer would go on for ever.
+        // Stop the writer even after a panic.
         stop.store(true, Relaxed);
         writer.join().expect("tickets were issued all the while");
         result.unwrap_or_else(|failure| resume_unwind(failure))
@@ -218,7 +218,8 @@ fn lag_to_suspended_node_grows_and_clears_on_resume() {
     signal("STOP", stopped);
     let node = demo.cluster.nodes[0].url.clone();
     demo.client().log_in(&demo.cluster, &node, APP);
-    // A lag that grows with time has one start. Each scrape gives an interval for it, however long the scrape takes.
+    // A steadily growing lag has a fixed start time. Each scrape bounds that time, however long the
+    // scrape takes.
     let (mut earliest, mut latest) = (f64::MIN, f64::MAX);
     let grown = wait::poll(READY_TIMEOUT, || {
         let before = wait::wall_ms();

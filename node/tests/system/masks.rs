@@ -1,4 +1,4 @@
-//! A password that somebody typed as the name: hidden from all records, and still found by whoever knows it.
+//! Tests that a password entered as the user name appears in no log, but can still be searched for.
 
 use std::fs;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::support::wait;
 
 const APP: &str = "http://127.0.0.1:8001/masks";
 
-/// The refusals that the help desk finds by this name.
 fn find_refusals(demo: &DemoCluster, name: &str) -> Vec<Value> {
     let output = demo.admin(0, &["audit", "why", "--user", name, "--json"]);
     assert!(output.status.success(), "{output:?}");

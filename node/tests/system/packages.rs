@@ -1,11 +1,11 @@
-//! `.ci/build-packages`: the same build makes the same bytes, wherever it is packed. What the .deb does to a host, the walk
-//! of `first_cluster` tests.
+//! Tests that `.ci/build-packages` is reproducible. `first_cluster` tests the installation of the
+//! .deb.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Runs a command, which must succeed; what it printed.
+/// Runs a command that must succeed.
 fn run_for_stdout(command: &mut Command) -> String {
     let output = command.output().expect("it runs");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -18,7 +18,8 @@ fn packages_do_not_depend_on_umask_or_time_zone() {
     let folder = tempfile::tempdir().expect("a folder");
     let built = folder.path().join("built");
     std::fs::create_dir(&built).expect("made");
-    // Packing the whole program without optimisation would take longer than everything else here.
+    // Use wrapper scripts, because packing the unoptimized binary would take longer than the rest
+    // of the test.
     let castor = env!("CARGO_BIN_EXE_castor");
     for name in ["castor", "castor-loadtest"] {
         let program = built.join(name);

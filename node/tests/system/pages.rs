@@ -1,4 +1,5 @@
-//! The pages in a real browser: with and without scripts, on large and small screens, and by keyboard.
+//! Tests the pages in a real browser: with and without scripts, on large and small screens, and by
+//! keyboard.
 
 use std::fs;
 use std::iter;
@@ -41,7 +42,6 @@ pub(crate) fn save_screenshot(browser: &Chromium, name: &str) {
     fs::write(folder.join(format!("{name}.png")), png).expect("a writable folder");
 }
 
-/// Waits until the browser shows a page whose URL starts with `address`.
 pub(crate) fn wait_for_url(browser: &Chromium, prefix: &str) {
     let has_arrived = || browser.url().starts_with(prefix).then_some(());
     wait::until(prefix, READY_TIMEOUT, has_arrived);
@@ -105,7 +105,7 @@ fn pages_fit_desktop_and_phone() {
     }
 }
 
-/// Adds a security key at the account page, and signs in with it.
+/// Registers a security key on the account page, and logs in with it.
 fn register_and_use_key(
     browser: &Chromium,
     front: &str,
@@ -127,7 +127,7 @@ fn register_and_use_key(
     wait_for_text("No key yet.");
     for (page, message) in [
         ("key", "Blue stick is registered"),
-        // An error that is shown is no longer hidden.
+        // This matches only after the script has removed the `hidden` attribute.
         (
             "key-known",
             "role=\"alert\" data-error=\"InvalidStateError\"",
@@ -207,7 +207,7 @@ fn login_works_without_scripts() {
     );
     save_screenshot(&browser, "application");
     browser.navigate(&format!("{}/account", cluster.front));
-    // Only what is visible can be clicked.
+    // The click fails unless the `noscript` notice is visible.
     browser.click("noscript p");
     browser.click("form[action$='/account/app'] button");
     let is_shown = || browser.source().contains("class=\"qr\"").then_some(());

@@ -1,4 +1,5 @@
-//! A node that cannot reach its peers logs nobody out, and is the reverse proxy's last resort.
+//! Tests that a node that cannot reach its peers logs no user out, and is the reverse proxy's last
+//! resort.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -36,7 +37,7 @@ fn wait_for_primary_port(demo: &DemoCluster, node: usize, is_open: bool) {
     });
 }
 
-/// Visits a service through nginx, often enough to begin at every node.
+/// Visits a service through nginx, often enough to reach every node.
 fn assert_sso_works(demo: &DemoCluster, user: &mut UserAgent) {
     let front = &demo.cluster.front;
     for _ in 0..6 {
@@ -48,7 +49,7 @@ fn assert_sso_works(demo: &DemoCluster, user: &mut UserAgent) {
     }
 }
 
-/// Asks a node that cannot know the session.
+/// Asserts that a node that cannot know the session does not delete its cookie.
 fn assert_cookie_stays(demo: &DemoCluster, node: usize, user: &mut UserAgent) {
     let (url, before) = (
         login_url(&demo.cluster.nodes[node].url, APP),

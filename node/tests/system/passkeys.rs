@@ -1,4 +1,4 @@
-//! Passkeys in a real browser and over three nodes.
+//! Tests passkeys in a real browser and across three nodes.
 
 #[expect(
     dead_code,
@@ -56,7 +56,7 @@ fn passkey_works_by_keyboard_and_survives_node_kill() {
         assert_fits(&browser, &NARROW, name);
         save_screenshot(&browser, &format!("passkey-{name}"));
     };
-    // Nobody can remove their last factor while an application demands one.
+    // A user cannot remove the last factor while a service requires one.
     let mfa_definition = "services/Second_factor-5817420396617744.json";
     std::fs::remove_file(demo.folder().join(mfa_definition)).expect("a definition of the demo");
     let authenticator = browser.add_platform_authenticator();
@@ -73,7 +73,8 @@ fn passkey_works_by_keyboard_and_survives_node_kill() {
     press(&browser, "Make a passkey");
     check_page("made", "Works without password");
 
-    // The browser fills in a passkey at once. Without the finger it cannot, and the page stays.
+    // The browser would autofill the passkey immediately. Failing user verification keeps it on the
+    // page.
     browser.set_user_verified(&authenticator, false);
     browser.navigate(&format!("{front}/logout"));
     browser.navigate(&format!("{}&locale=de", login_url(front, APP)));
@@ -125,7 +126,7 @@ fn between<'a>(page: &'a BufferedResponse, start: &str, end: &str) -> &'a str {
     rest.split_once(end).expect("an end").0
 }
 
-/// The hidden fields of the first form that goes to this place.
+/// Returns the hidden fields of the first form that posts to `action` under `/account`.
 fn form_fields(page: &BufferedResponse, action: &str) -> Vec<(String, String)> {
     let body = between(page, &format!("/account{action}\""), "</form>").to_owned();
     let (status, headers) = (page.status, page.headers.clone());
@@ -137,7 +138,7 @@ fn form_fields(page: &BufferedResponse, action: &str) -> Vec<(String, String)> {
     .hidden_fields()
 }
 
-/// Makes a passkey for the person of the demo.
+/// Registers a passkey for the demo user.
 fn register_passkey(demo: &DemoCluster) -> Key {
     let (mut jane, front) = (demo.client(), &demo.cluster.front);
     let origin = front.trim_end_matches("/cas");
@@ -181,7 +182,7 @@ fn register_passkey(demo: &DemoCluster) -> Key {
     key
 }
 
-/// The form of a login page of this node, with the answer of the key.
+/// Loads a node's login form and adds the key's assertion to its fields.
 fn signed_login_form(demo: &DemoCluster, index: usize, key: &Key) -> Vec<(String, String)> {
     let page = demo
         .client()
@@ -201,7 +202,8 @@ fn try_login(demo: &DemoCluster, index: usize, fields: &[(String, String)]) -> b
         .contains("ticket=")
 }
 
-/// Sends each of so many answers to all nodes at once, and the last one again after all have started anew.
+/// Sends each assertion to all nodes concurrently, and replays the last one after all nodes have
+/// restarted.
 fn race_assertions(rounds: usize) {
     let mut demo = start_demo();
     let key = register_passkey(&demo);
@@ -236,7 +238,7 @@ fn race_assertions(rounds: usize) {
         works(&demo)
     });
     assert!((0..3).all(|index| !try_login(&demo, index, &fields)));
-    // A node that is cut off cannot know whether the key is still there.
+    // An isolated node cannot know whether the key has been removed.
     (1..3).for_each(|index| demo.kill(index));
     assert!(!try_login(&demo, 0, &signed_login_form(&demo, 0, &key)));
 }

@@ -1,4 +1,5 @@
-//! Passwords in a real PostgreSQL and a real MariaDB, hashed by PHP and Spring Security, and at a REST service in PHP.
+//! Tests account sources: PostgreSQL and MariaDB with hashes from PHP and Spring Security, and a
+//! REST service in PHP.
 
 use std::process::Command;
 use std::time::Duration;
@@ -65,7 +66,7 @@ fn start(settings: &str) -> (DemoCluster, tempfile::TempDir) {
     (demo, services)
 }
 
-/// The browser, and what the service receives from another node.
+/// Logs in and validates the ticket at another node. Returns the browser and the validation result.
 fn log_in(demo: &DemoCluster, name: &str) -> (UserAgent, Value) {
     let mut browser = demo.client();
     let ticket = browser

@@ -1,4 +1,4 @@
-//! Passwords that have expired or will do so soon, in a real OpenLDAP with a password policy.
+//! Tests expired and expiring passwords against OpenLDAP with a password policy.
 
 use crate::support::client::{UserAgent, login_url, validate_url};
 use crate::support::demo::DemoCluster;
@@ -7,7 +7,7 @@ use crate::support::response::BufferedResponse;
 const APP: &str = "http://127.0.0.1:8001/passwords";
 const NEW_PASSWORD: &str = "Mellon of Moria";
 
-/// The hidden fields of the last form on the page, and additional fields.
+/// Returns the hidden fields of the page's last form, followed by `extra`.
 fn form_fields(page: &BufferedResponse, extra: &[(&str, &str)]) -> Vec<(String, String)> {
     let mut fields = page.hidden_fields();
     let form = fields.len().saturating_sub(2);
@@ -96,8 +96,8 @@ fn login_continues_after_expiry_warning() {
         .get(&format!("{validation_url}&renew=true"))
         .validation_result();
     assert_eq!(result.as_deref(), Ok(&*ldap.expiring_username));
-    // If the application requires fresh credentials, there is no notice, because the person would have to type them
-    // again.
+    // With `renew` the warning is skipped, because the user would otherwise have to enter the
+    // password again.
     let url = format!("{url}&renew=true");
     let form = user.get(&url);
     let credentials = [

@@ -1,4 +1,5 @@
-//! The proxies in the manual, with real nodes that are killed: people do not notice, and no log contains a credential.
+//! Tests the manual's reverse proxy configurations while nodes are killed. Users must not notice,
+//! and no log may contain a credential.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,12 +18,13 @@ const SETTINGS: [&str; 4] = ["--set", "http.rest=true", "--set", "tickets.st.lif
 /// Longer than a proxy waits for a stopped node.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts HAProxy with the configuration in the manual and the addresses of this demo. Returns its address, too.
+/// Starts HAProxy with the manual's configuration and this demo's addresses. Returns the process
+/// and its URL.
 pub(crate) fn start_haproxy(demo: &DemoCluster) -> (ExternalProcess, String) {
     start_haproxy_with(demo, str::to_owned)
 }
 
-/// The same with a changed configuration.
+/// Starts HAProxy after applying `change` to the manual's configuration.
 pub(crate) fn start_haproxy_with(
     demo: &DemoCluster,
     change: impl Fn(&str) -> String,
@@ -60,7 +62,7 @@ pub(crate) fn start_haproxy_with(
     (process, format!("https://localhost:{port}/cas"))
 }
 
-/// A validation whose body arrives after its head, as from many SOAP clients.
+/// Sends a validation whose body arrives after its head, as with many SOAP clients.
 fn validate_saml(demo: &DemoCluster, front: &str, ticket: &str) -> BufferedResponse {
     let request = format!(
         "<SOAP-ENV:Envelope xmlns:SOAP-ENV=\"http://schemas.xmlsoap.org/soap/envelope/\"><SOAP-ENV:Header/>\
@@ -90,7 +92,7 @@ fn assert_sso_works(demo: &DemoCluster, front: &str, user: &mut UserAgent) {
     );
 }
 
-/// Kills one node after the other and suspends one, while people and applications go on.
+/// Kills each node in turn and then suspends one, while SSO and validations continue.
 fn check_failover(demo: &mut DemoCluster, front: &str) {
     let mut user = demo.client();
     user.log_in(&demo.cluster, front, APP);
@@ -133,7 +135,7 @@ fn check_last_node_serves(demo: &mut DemoCluster, front: &str) -> Vec<String> {
     let (name, password) = (&demo.cluster.username, &demo.cluster.password);
     let form = [("username", name), ("password", password)].map(|(k, v)| (k.to_owned(), v.clone()));
     let session = user.post(&format!("{front}/v1/tickets"), &form);
-    // Its address is that of the demo's own proxy.
+    // The `Location` header points at the demo's own proxy, so use only the ticket id.
     let session = session.header("location").rsplit('/').next();
     let session = format!("{front}/v1/tickets/{}", session.expect("a session"));
     let mut tickets: Vec<String> = (0..12).map(|_| user.next_ticket(front, APP)).collect();
@@ -176,7 +178,7 @@ fn check_last_node_serves(demo: &mut DemoCluster, front: &str) -> Vec<String> {
     tickets
 }
 
-/// Searches the logs of a proxy for tickets, after the last requests have been written.
+/// Waits until the last requests are logged, and asserts that no log contains a ticket.
 fn assert_logs_omit(tickets: &[String], logs: &[PathBuf]) {
     let read = |path: &PathBuf| fs::read_to_string(path).expect("a log");
     wait::until("the log tells of the session's address", TIMEOUT, || {

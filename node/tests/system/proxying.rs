@@ -1,4 +1,4 @@
-//! An application calls another one on behalf of a person, and each step reaches another node.
+//! Tests CAS proxying, with each step at a different node.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -23,14 +23,14 @@ use crate::support::wait;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SERVICE: &str = "http://127.0.0.1:8003/portal";
 
-/// Accepts proxy-granting tickets over TLS, and answers 200 to every request.
+/// Receives proxy-granting tickets over TLS, and responds with 200 to every request.
 struct TlsCallback {
     url: String,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl TlsCallback {
-    /// Starts to listen, with a certificate of the demo's authority. Runs until the test ends.
+    /// Listens with a certificate from the demo's CA until the test ends.
     fn start(web: &Path) -> Self {
         let certificate = CertificateDer::from_pem_file(web.join("front.pem"));
         let key = PrivateKeyDer::from_pem_file(web.join("front.key"));
@@ -92,7 +92,7 @@ fn fetch_service_response(demo: &DemoCluster, url: &str) -> Value {
     parsed["serviceResponse"].clone()
 }
 
-/// A cluster whose definitions allow proxying to callbacks of its own authority.
+/// Starts a cluster that allows proxy callbacks with certificates from its own CA.
 fn start_demo() -> (DemoCluster, tempfile::TempDir) {
     let definitions = tempfile::tempdir().expect("a folder");
     std::fs::write(definitions.path().join("Proxies-78.json"), PROXY_DEFINITION)
@@ -161,7 +161,7 @@ fn proxy_ticket_works_on_any_node_and_ends_with_session() {
     });
 }
 
-/// A proxy-granting ticket for a person who has just signed in, as the callback got it.
+/// Logs in and returns the PGT that the callback received.
 fn obtain_pgt(demo: &DemoCluster, callback: &TlsCallback) -> String {
     let mut user = demo.client();
     let ticket = user.log_in(&demo.cluster, &demo.cluster.front, SERVICE);
@@ -173,7 +173,6 @@ fn obtain_pgt(demo: &DemoCluster, callback: &TlsCallback) -> String {
     pgt
 }
 
-/// A proxy ticket for this application.
 fn proxy_ticket(demo: &DemoCluster, pgt: &str, service: &str) -> String {
     let (front, target) = (&demo.cluster.front, encode(service));
     let url = format!("{front}/proxy?pgt={pgt}&targetService={target}&format=JSON");
@@ -235,7 +234,7 @@ fn phpcas_accepts_only_allowed_proxy() {
 #[test]
 fn callback_with_untrusted_certificate_gets_no_pgt() {
     let (demo, _definitions) = start_demo();
-    // The callback has a certificate of another cluster's authority, which this one does not trust.
+    // The callback's certificate is from another cluster's CA, which this one does not trust.
     let other_cluster = DemoCluster::start();
     let callback = TlsCallback::start(&other_cluster.folder().join("web"));
     let mut user = demo.client();

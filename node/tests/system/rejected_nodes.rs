@@ -1,4 +1,5 @@
-//! Processes that must not join: one with a name that is in use, and a node of another cluster.
+//! Tests processes that must not join: one with a name that is in use, and a node of another
+//! cluster.
 
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
@@ -91,7 +92,7 @@ fn duplicate_node_name_is_refused_with_peer_address() {
 #[test]
 fn node_of_another_cluster_is_refused_and_counted() {
     let demo = DemoCluster::start();
-    // The same node names with another authority, as in a second cluster.
+    // The second cluster has the same node names but a different CA.
     let mut other_cluster = DemoCluster::start_with(&["--nodes", "1"]);
     other_cluster.interrupt();
     let rejected = || {

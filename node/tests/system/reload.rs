@@ -1,4 +1,5 @@
-//! Files that change while nodes run: valid ones are applied, and a mistake affects only its own entry.
+//! Tests files that change at runtime. Valid ones are applied, and an error affects only its own
+//! entry.
 
 use std::fs;
 use std::time::Duration;

@@ -39,7 +39,7 @@ fn snapshot_restores_active_sessions_once() {
     let (mut active, mut logged_out) = (demo.client(), demo.client());
     let unused = active.log_in(&demo.cluster, &front, APP);
     logged_out.log_in(&demo.cluster, &front, APP);
-    // What the browser of a person who signs out may still have.
+    // Keep a copy of the cookie from before the logout.
     let mut attacker = logged_out.clone();
     logged_out.get(&format!("{front}/logout"));
     shut_down(&demo);
@@ -66,7 +66,8 @@ fn snapshot_restores_active_sessions_once() {
         "service tickets are not kept"
     );
 
-    // Alone, a node cannot know whether the others have gone on with the sessions since.
+    // A node that starts alone cannot know whether its peers have changed the sessions since the
+    // snapshot.
     shut_down(&demo);
     let config = &demo.cluster.nodes[0].config;
     let text = fs::read_to_string(config).expect("the configuration");

@@ -1,4 +1,4 @@
-//! Signing in, single sign-on, signing out, from node to node.
+//! Tests login, SSO and logout across nodes.
 
 use crate::support::client::{login_url, validate_url};
 use crate::support::demo::DemoCluster;
@@ -33,7 +33,7 @@ fn second_service_needs_no_password() {
     let cluster = &demo.cluster;
     let mut user = demo.client();
     user.log_in(cluster, &cluster.front, FIRST_SERVICE);
-    // More requests than nodes, so that the proxy has asked each of them.
+    // Send more requests than there are nodes, so that the proxy uses each of them.
     for _ in 0..6 {
         let ticket = user.next_ticket(&cluster.front, SECOND_SERVICE);
         let response = demo

@@ -1,4 +1,5 @@
-//! Applications get logout requests from the node, from a surviving node, or from the browser.
+//! Tests that services receive logout requests from the logout owner, from a surviving node, or
+//! through the browser.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use crate::support::listener::LogoutListener;
 use crate::support::wait;
 use crate::support::webdriver::{BrowserOptions, Chromium};
 
-/// Time until a surviving node has noticed the failure and sent the request.
+/// Long enough for a surviving node to detect a failure and send the request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const FRONT_CHANNEL_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 77,
     "name": "Front", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/front.*", "evaluationOrder": 0,
     "logoutType": "FRONT_CHANNEL"}"#;
 
-/// The logout requests that were posted, decoded.
+/// Returns the decoded back-channel logout requests.
 fn logout_requests(listener: &LogoutListener) -> Vec<String> {
     let requests = listener.requests("POST ");
     let requests = requests.iter().map(|(text, reads)| {
@@ -32,7 +33,7 @@ fn logout_requests(listener: &LogoutListener) -> Vec<String> {
     requests.collect()
 }
 
-/// A cluster without open logout requests. When it starts, the demo signs in and out as two people, which causes two.
+/// Starts a cluster and waits for the two logout requests that the demo's own startup logins cause.
 fn start_settled() -> DemoCluster {
     let demo = DemoCluster::start();
     wait::until("the demo's own logouts are told", TIMEOUT, || {
@@ -41,7 +42,7 @@ fn start_settled() -> DemoCluster {
     demo
 }
 
-/// Number of applications that these nodes have told.
+/// Returns the number of services that these nodes have notified.
 fn notified_count(demo: &DemoCluster, nodes: std::ops::Range<usize>) -> f64 {
     nodes
         .map(|node| demo.metric_with_label(node, "castor_slo_requests_total", "told"))

@@ -1,4 +1,5 @@
-//! A ticket works only once: several nodes get it at the same moment, and a proxy repeats requests.
+//! Tests that a ticket is accepted once, even with concurrent validations at several nodes or a
+//! forged request id.
 
 use std::sync::Barrier;
 

@@ -1,4 +1,5 @@
-//! How account and attribute sources read the names, columns and settings of a real PostgreSQL and a real MariaDB.
+//! Tests how account and attribute sources handle the names, columns and settings of a real
+//! PostgreSQL and MariaDB.
 
 use std::sync::Arc;
 
@@ -197,7 +198,7 @@ async fn postgresql_rows_keep_their_names_and_values() {
     }
     let either = format!("{numeric} OR note = {{user}}");
     assert_eq!(server.query_attributes(&either, "ada").await, "unknown");
-    // A row or a constant that cannot be cast says nothing about the name.
+    // A failed cast of a row or a constant is an error of the source, not an unknown user.
     for condition in [
         "note::int = {user}::int",
         "note = {user} AND username = 'x'",

@@ -1,4 +1,5 @@
-//! Mistakes with which Castor refuses to start: one line with file, key and remedy, and an exit code.
+//! Tests errors that prevent startup. Each prints one line with the file, the setting and a remedy,
+//! and sets an exit code.
 
 use std::fs;
 use std::net::TcpListener;
@@ -7,8 +8,8 @@ use std::process::Output;
 
 use crate::support::demo::{DemoCluster, FAKETIME, castor};
 
-/// A changed copy of a node's configuration, from a stopped demo. It is in the same folder, so that relative paths
-/// still work.
+/// Writes a modified copy of the first node's configuration. It is in the same folder, so that
+/// relative paths still work.
 fn write_modified_config(demo: &DemoCluster, change: impl Fn(&str) -> String) -> PathBuf {
     let original = &demo.cluster.nodes[0].config;
     let text = fs::read_to_string(original).expect("the node's configuration");
@@ -83,7 +84,7 @@ fn invalid_configuration_is_refused_before_binding() {
         .args(["--set", "cluster.key=/nonexistent/node.key"])
         .output()
         .expect("castor runs");
-    // It may come with a mount.
+    // The error may be temporary, because a mount can provide the file later.
     assert_eq!(missing.status.code(), Some(1), "{}", stderr(&missing));
     assert!(
         stderr(&missing).contains("/nonexistent/node.key"),
@@ -91,7 +92,7 @@ fn invalid_configuration_is_refused_before_binding() {
         stderr(&missing)
     );
 
-    // The clock of a machine without a battery, before it has asked for the time.
+    // A machine without a battery-backed clock has such a date until it has synchronized.
     let early = castor()
         .args(["serve", "--config"])
         .arg(&demo.cluster.nodes[0].config)

@@ -1,4 +1,4 @@
-//! The audit record in rsyslogd and systemd-journald.
+//! Tests sending the audit log to rsyslogd and systemd-journald.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ use crate::support::program::{ExternalProcess, free_ports};
 use crate::support::wait;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Number of refused requests. The name of their event is longer than the message id of syslog allows.
+/// The number of refused requests. Their event name is longer than syslog allows for a message id.
 const REQUESTS: usize = 400;
 const THREADS: usize = 4;
 
-/// A node that writes its audit record to `target`.
+/// Starts a node that sends its audit log to `target`.
 fn start_with_syslog(target: &str) -> DemoCluster {
     let target = format!("audit.syslog={target}");
     DemoCluster::start_with(&[
@@ -57,7 +57,8 @@ fn wait_for_events(count: usize, read: impl Fn() -> Vec<String>) {
     assert!(received.is_some(), "{} of {count} events", read().len());
 }
 
-/// The program, process and text of each message, as rsyslogd parsed them.
+/// Returns the JSON of each message, after checking the program name and process id that rsyslogd
+/// parsed.
 fn read_events(file: &Path) -> Vec<String> {
     let text = fs::read_to_string(file).unwrap_or_default();
     let complete = text
@@ -105,7 +106,7 @@ fn rsyslogd_receives_every_event_by_socket_and_udp() {
     wait_for_events(1, || read_events(&events));
 }
 
-/// Starts rsyslogd, which takes events over TLS on `port`.
+/// Starts rsyslogd with a TLS listener on `port`.
 fn start_tls_collector(folder: &Path, demo: &DemoCluster, port: u16) -> ExternalProcess {
     let path = |name: &str| folder.join(name).display().to_string();
     let web = demo.folder().join("web");
@@ -143,7 +144,7 @@ fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
     fs::write(&node.config, changed).expect("a writable configuration");
     let url = login_url(&node.url, "http://unknown.example.org/");
     let mut user = demo.client();
-    // The collector is not there yet.
+    // The collector is not running yet.
     wait::until("events wait for their collector", TIMEOUT, || {
         user.get(&url);
         (demo.metric(0, "castor_audit_waiting") > 0.5).then_some(())
@@ -166,7 +167,7 @@ fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
         for _ in 0..50 {
             assert_eq!(user.get(&url).status, 403);
         }
-        // In the middle of their way.
+        // Stop the collector while events are in flight.
         drop(process);
         sent += 50;
     }

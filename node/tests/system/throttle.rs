@@ -1,4 +1,4 @@
-//! Failed sign-ins on three real nodes count together, and an operator can clear them on any node.
+//! Tests that failed logins on three nodes add up, and that an operator can clear them on any node.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use crate::support::response::BufferedResponse;
 use crate::support::wait;
 
 const SERVICE: &str = "http://127.0.0.1:8000/throttle";
-/// Time within which all nodes know a failure, even on a busy machine.
+/// Long enough for a failure to reach all nodes, even on a busy machine.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENT_ADDRESS: &str = "192.0.2.7";
 const OTHER_ADDRESS: &str = "198.51.100.7";
@@ -24,7 +24,7 @@ fn attempt(demo: &DemoCluster, node: usize, address: &str, is_correct: bool) -> 
     user.log_in_as(url, SERVICE, &cluster.username, password)
 }
 
-/// The entry of the demo's user in the list for operators: failures, and whether sign-ins are refused.
+/// Returns the demo user's failure count in `throttle list`, and whether logins are refused.
 fn throttle_state(demo: &DemoCluster, node: usize) -> (u64, bool) {
     let user = demo.cluster.username.as_str();
     let command = ["throttle", "list", "--all", "--user", user, "--json"];

@@ -1,4 +1,4 @@
-//! TOTP codes while the voters restart, or while two of three are down.
+//! Tests TOTP codes while the voters change or restart, or while two of three are down.
 
 use std::fs;
 use std::time::Duration;
@@ -28,7 +28,7 @@ fn set_target(demo: &DemoCluster, node: usize, voters: &[&str]) {
 fn voter_change_follows_configuration_and_keeps_used_codes() {
     let demo = DemoCluster::start_with(&["--set", "http.rest=true"]);
     let step = codes::current_step();
-    // This uses the current code up, unless the demo has done that already.
+    // Consume the current code, unless the demo already has.
     codes::log_in(&demo, 0, step);
     for target in [&["node1"][..], &["node2", "node3"]] {
         set_target(&demo, 0, target);
@@ -68,7 +68,7 @@ fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
 
     let allowed = demo.admin(0, &["factors", "without-quorum", "--for", "1h"]);
     assert!(allowed.status.success(), "{allowed:?}");
-    // The demo has used the present code itself.
+    // The demo has already used the current code.
     let first = codes::current_step() + 1;
     assert_eq!(codes::log_in(&demo, 0, first).status, 201);
     assert_eq!(codes::log_in(&demo, 0, first).status, 401);
@@ -108,7 +108,7 @@ fn rolling_restart_accepts_each_valid_code_exactly_once() {
     let mut demo =
         DemoCluster::start_with(&["--set", "http.rest=true", "--set", "http.drain_delay=0s"]);
     let step = codes::current_step();
-    // This uses the present code up, unless the demo has done that already.
+    // Consume the current code, unless the demo already has.
     codes::log_in(&demo, 0, step);
     for node in 0..3 {
         demo.stop(node);

@@ -1,4 +1,5 @@
-//! An attacker in the network between the nodes can read nothing and cause nothing.
+//! Tests that an attacker on the network between the nodes can neither read their traffic nor
+//! affect them with junk packets.
 
 use std::net::UdpSocket;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Requests of operators (paths, queries, forms, JSON and bearer tokens), answered by a real replica.
+//! Fuzzes operator requests (paths, queries, forms, JSON and bearer tokens) against a real replica.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use tower::{Service, ServiceExt as _};
 use super::common::{self, ClusterFiles, TOKEN};
 
 const SESSIONS: usize = 4;
-/// Number of sessions after which a replica is replaced, because it remembers ended sessions for hours.
+/// The replica is replaced after this many sessions, because it keeps tombstones for hours.
 const MAX_SESSIONS_PER_REPLICA: usize = 400;
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -31,7 +31,7 @@ const JSON: &str = "application/json";
 type ResponseFuture = Pin<Box<dyn Future<Output = (StatusCode, Bytes)>>>;
 type RequestHandler = Box<dyn Fn(Request<Full<Bytes>>) -> ResponseFuture>;
 
-/// A node with its listeners for operators.
+/// A node with its admin socket and operations listener.
 struct AdminFixture {
     runtime: Runtime,
     handle: ReplicationHandle,
@@ -45,8 +45,9 @@ thread_local! {
     static FIXTURE: RefCell<Option<AdminFixture>> = const { RefCell::new(None) };
 }
 
-/// The input: a byte that chooses the listener, whether the token is right, and whether the body is JSON; a line with
-/// method and path; a line with another value for `Authorization`; and the body.
+/// The first byte selects the listener, a valid or invalid token, and a JSON or form body. It is
+/// followed by a line with method and path, a line with an alternative `Authorization` value, and
+/// the body.
 pub fn admin(bytes: &[u8]) {
     let Some((&flags, rest)) = bytes.split_first() else {
         return;
@@ -92,7 +93,7 @@ pub fn admin(bytes: &[u8]) {
         } else {
             &fixture.ops
         };
-        // An answer may contain all recent events, each with text from earlier requests.
+        // An audit response may contain all recent events, each with text from earlier requests.
         let is_audit = request.uri().path().starts_with("/cas/actuator/audit");
         let max_bytes = 64 * bytes.len() + if is_audit { 32 << 20 } else { 1 << 20 };
         let (status, response) = super::within(max_bytes, || {
@@ -103,16 +104,12 @@ pub fn admin(bytes: &[u8]) {
     });
 }
 
-/// The kind of request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestKind {
     /// The administration API.
     Admin,
     /// An actuator endpoint that requires the token or the socket.
-    Protected {
-        /// Whether it may end sessions.
-        ends_sessions: bool,
-    },
+    Protected { ends_sessions: bool },
     /// Any other path.
     Public,
 }
@@ -151,7 +148,7 @@ fn peer(via_socket: bool) -> Peer {
     }
 }
 
-/// A listener's routes as a function.
+/// Wraps a listener's routes in a closure.
 fn box_handler<S, B>(routes: S) -> RequestHandler
 where
     S: Service<Request<Full<Bytes>>, Response = http::Response<B>, Error = Infallible>,
@@ -287,7 +284,7 @@ impl AdminFixture {
     }
 }
 
-/// The session of one of a few people, each with another address.
+/// Builds the session of user `number`. Each user has a different IP address.
 fn new_session(now: u64, number: usize) -> NewReusableTicket {
     NewReusableTicket {
         id: None,

@@ -1,4 +1,4 @@
-//! Headers from a proxy (forwarded addresses, scheme, request id), and the origin of a form.
+//! Fuzzes proxy headers (forwarded addresses, scheme, request id) and the form origin check.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -19,7 +19,7 @@ const HEADER_NAMES: [&str; 7] = [
     "sec-fetch-site",
 ];
 
-/// Header lines; the first byte of each chooses the header.
+/// Each input line is a header value, preceded by a byte that selects the header name.
 pub fn client(bytes: &[u8]) {
     let mut headers = HeaderMap::new();
     for line in bytes.split(|byte| *byte == b'\n').take(64) {

@@ -1,4 +1,4 @@
-//! The configuration: a file, environment variables, `--set`.
+//! Fuzzes configuration loading from a file, environment variables and `--set`.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,8 @@ use toml::de::DeTable;
 
 const FILE: &str = "/nowhere/castor.toml";
 
-/// Keys that name the file of a secret, without their section. Such a file is read at once.
+/// The settings that name a secret file, without their section. The loader reads such files
+/// immediately.
 static SECRET_FILE_SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     let secret = keys.filter(|key| key.secret);
@@ -15,8 +16,8 @@ static SECRET_FILE_SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     secret.filter_map(|key| last(key.key)).collect()
 });
 
-/// The text of the file; then, after zero bytes, variables (`CASTOR_…=value`) and arguments of
-/// `--set`.
+/// The input is the file's text, followed by NUL-separated variables (`CASTOR_…=value`) and `--set`
+/// arguments.
 pub fn config(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -110,7 +111,7 @@ fn check_round_trip(loaded: &LoadedConfig) {
     }
 }
 
-/// The file with another secret of the same length, if it has one.
+/// Replaces `ops.token`, if it is set, with a different secret of the same length.
 fn replace_token(file: &str) -> Option<String> {
     let table = DeTable::parse(file).ok()?;
     let ops = table.get_ref().get("ops")?.get_ref().as_table()?;

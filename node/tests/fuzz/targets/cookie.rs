@@ -1,4 +1,4 @@
-//! The ticket-granting cookie, together with other cookies.
+//! Fuzzes the parsing of the ticket-granting cookie among other cookies.
 
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
@@ -6,7 +6,8 @@ use castor_proto::ticket::TicketKind;
 use castor_web::cookies::{self, SessionCookie};
 use http::{HeaderMap, HeaderValue, header};
 
-/// The input: cookie headers, one in each line. The same bytes are also sealed with the right keys.
+/// Each input line is a `Cookie` header. The input is also used as the plaintext of a correctly
+/// sealed cookie.
 pub fn cookie(bytes: &[u8]) {
     let ring = super::test_key_ring();
     let mut headers = HeaderMap::new();
@@ -31,7 +32,7 @@ pub fn cookie(bytes: &[u8]) {
         HeaderValue::try_from(value).expect("base64url"),
     );
     if let SessionCookie::Session { id, stale_key, .. } = cookies::read(&headers, &ring, None) {
-        // The text after the mark is the pin.
+        // The text after `@` is the pin.
         let ticket_id = bytes.split(|byte| *byte == b'@').next();
         assert_eq!(
             (Some(id.as_str().as_bytes()), stale_key),

@@ -1,4 +1,4 @@
-//! The state of a login form, both sealed and as plaintext.
+//! Fuzzes the state of the login form, both sealed and as plaintext.
 
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;

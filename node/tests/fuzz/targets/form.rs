@@ -1,11 +1,11 @@
-//! Queries and form bodies.
+//! Fuzzes the parsing of query strings and form bodies.
 
 use castor_web::form::{Form, encode};
 use castor_web::multipart;
 
-/// The bytes of a query or of a body.
+/// The input is a query string or a request body.
 pub fn form(bytes: &[u8]) {
-    // A form with a file, whose separator is short enough to be guessed.
+    // The multipart boundary is short enough for the fuzzer to guess.
     let plain = multipart::to_urlencoded(
         Some("multipart/form-data; boundary=x"),
         bytes.to_vec().into(),

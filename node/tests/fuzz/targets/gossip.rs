@@ -1,11 +1,11 @@
-//! Messages of the gossip library, as a connected peer sends them.
+//! Fuzzes the decoding of gossip messages from a connected peer.
 
 use std::sync::Once;
 
 use castor_proto::limits::MAX_GOSSIP_BYTES;
 use castor_replication::driver::gossip_wire::{LocalProcess, MAX_CONTENT_BYTES, decode};
 
-/// The bytes of one message.
+/// The input is one message.
 pub fn gossip(bytes: &[u8]) {
     // The caller catches the panics of the library's decoder. libFuzzer would stop at their messages, so these are
     // suppressed. Any other panic still stops it.
@@ -27,8 +27,8 @@ pub fn gossip(bytes: &[u8]) {
         address: ([127, 0, 0, 1], 8_445).into(),
         max_version: 3,
     };
-    // The content exists twice while it is assembled. In the form of the library, the smallest change (9 bytes) takes
-    // up to 16 times as much.
+    // The content is held twice while it is assembled. In the library's representation, the
+    // smallest change (9 bytes) takes up to 16 times its wire size.
     let max_bytes = 18 * MAX_CONTENT_BYTES + 16 * bytes.len();
     let message = super::within(max_bytes, || decode(bytes, local_node));
     assert!(message.is_none() || bytes.len() <= MAX_GOSSIP_BYTES);

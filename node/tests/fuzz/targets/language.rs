@@ -1,4 +1,4 @@
-//! The language of a request: `locale` in a query, and `Accept-Language`.
+//! Fuzzes language negotiation by the `locale` parameter and `Accept-Language`.
 
 use castor_web::language::{LanguagePreferences, LocaleTag, locale_from_query};
 

@@ -1,11 +1,11 @@
-//! Java regular expressions, and the URLs that they are matched with.
+//! Fuzzes the compilation of Java regular expressions and their matching against URLs.
 
 use castor_services::pattern::{MAX_PATTERN_BYTES, MatchMode, Pattern};
 
-/// Most memory for a compiled pattern, with as much again while it is compiled or matched.
+/// Allows for a compiled pattern, and as much again for compiling or matching it.
 const MAX_MEMORY_BYTES: usize = 64 << 20;
 
-/// A pattern, a line feed, a text.
+/// The first input line is a pattern, and the rest is the text to match.
 pub fn pattern(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -65,7 +65,7 @@ fn is_balanced(source: &str) -> bool {
     groups == 0 && classes == 0
 }
 
-/// The same URL on another host, which no definition names.
+/// Replaces the host of `url` with one that no service definition names.
 fn with_unknown_host(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());

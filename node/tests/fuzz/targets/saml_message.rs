@@ -1,4 +1,4 @@
-//! XML that applications and identity providers send: requests to sign in and out, and their answers.
+//! Fuzzes the SAML authentication and logout messages that SPs and IdPs send.
 
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ static KEYS: LazyLock<[SamlCredential; 1]> = LazyLock::new(|| {
     [SamlCredential::from_pem(key, certificate).expect("the samples belong together")]
 });
 
-/// The bytes of a message.
+/// The input is the XML of one message.
 pub fn saml_message(bytes: &[u8]) {
     let max_bytes = 64 * bytes.len() + 65_536;
     let Ok(root) = super::within(max_bytes, || parse(bytes, &XmlLimits::MESSAGE)) else {

@@ -1,9 +1,9 @@
-//! Metadata of applications and identity providers.
+//! Fuzzes the parsing of SP and IdP metadata.
 
 use castor_saml::metadata::{RequestedAcs, TrustPolicy, parse_identity_providers, parse_metadata};
 use jiff::Timestamp;
 
-/// The bytes of a file, or of what a publisher sends.
+/// The input is a metadata document.
 pub fn saml_metadata(bytes: &[u8]) {
     let trust = TrustPolicy {
         now: Timestamp::UNIX_EPOCH,

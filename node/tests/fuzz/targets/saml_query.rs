@@ -1,10 +1,10 @@
-//! The query of a SAML request: compressed XML, and perhaps a signature.
+//! Fuzzes the SAML HTTP-Redirect binding: compressed XML with an optional signature.
 
 use castor_saml::binding::redirect::decode;
 use castor_saml::signature::Sha1Policy;
 use castor_saml::xml::XmlLimits;
 
-/// The text behind the question mark.
+/// The input is a query string.
 pub fn saml_query(bytes: &[u8]) {
     let Ok(query) = std::str::from_utf8(bytes) else {
         return;

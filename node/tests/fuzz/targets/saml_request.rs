@@ -1,8 +1,8 @@
-//! The SOAP request of a SAML 1.1 validation.
+//! Fuzzes the SOAP request of a SAML 1.1 validation.
 
 use castor_cas::saml_request::{MAX_REQUEST_BYTES, parse};
 
-/// The bytes of a body.
+/// The input is a request body.
 pub fn saml_request(bytes: &[u8]) {
     let result = super::within(16 * bytes.len() + 16_384, || parse(bytes));
     let Ok(request) = result else {
@@ -10,7 +10,7 @@ pub fn saml_request(bytes: &[u8]) {
     };
     assert!(bytes.len() <= MAX_REQUEST_BYTES);
     let id = request.id.as_deref().unwrap_or_default();
-    // The id is repeated in every answer, so it must be short.
+    // The id is echoed in the response, so it must be short.
     assert!(id.len() <= 256 && request.artifact.len() <= bytes.len());
     // The text of an unknown entity must not become part of the artifact.
     assert!(!request.artifact.is_empty());

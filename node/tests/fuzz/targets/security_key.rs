@@ -1,10 +1,10 @@
-//! What browsers send for a security key, when it is registered and when it is used.
+//! Fuzzes WebAuthn registration and authentication responses.
 
 use castor_factors::webauthn::{
     CredentialUse, RelyingParty, WebauthnAssertion, WebauthnCredential, WebauthnUser,
 };
 
-/// The text in the field of the form.
+/// The input is the value of the form field.
 pub fn security_key(bytes: &[u8]) {
     let Ok(response) = std::str::from_utf8(bytes) else {
         return;

@@ -1,4 +1,4 @@
-//! Service definitions: the tolerant JSON parser, the YAML parser, the definition, and its decisions.
+//! Fuzzes service definitions: the lenient JSON parser, the YAML parser, and policy evaluation.
 
 use castor_proto::ticket::Principal;
 use castor_services::access::AccessRequest;
@@ -13,7 +13,7 @@ use castor_user::User;
 /// A compiled pattern may take 2 MiB, twice that while it is compiled, and a definition has several.
 const MAX_PATTERN_MEMORY_BYTES: usize = 64 << 20;
 
-/// The text of a definition.
+/// The input is the text of a service definition.
 pub fn service_json(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

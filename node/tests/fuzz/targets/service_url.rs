@@ -1,11 +1,11 @@
-//! Service URLs: parses and compares them, and creates redirects.
+//! Fuzzes the parsing and comparison of service URLs, and the redirects built from them.
 
 use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use castor_services::service_url::{ServiceUrl, is_same_service};
 
 const TICKET: &str = "ST-1-abc";
 
-/// Two URLs, a line each.
+/// The input is two URLs, one per line.
 pub fn service_url(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;

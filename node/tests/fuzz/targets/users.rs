@@ -1,4 +1,4 @@
-//! The users file: names, hashes, attributes.
+//! Fuzzes the parsing of the users file.
 
 use castor_authn::PasswordCredential;
 use castor_authn::file::{UsersFile, UsersFileError};
@@ -6,7 +6,7 @@ use castor_authn::password::{MAX_LANES, MAX_MEMORY_KIB, MAX_PASSES};
 use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_util::clock::Rng;
 
-/// The text of a users file.
+/// The input is the text of a users file.
 pub fn users(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -29,7 +29,7 @@ pub fn users(bytes: &[u8]) {
     }
 }
 
-/// Checks that everybody can be looked up, and that no password hash costs more than allowed.
+/// Checks that every user can be looked up, and that no password hash exceeds the cost limits.
 fn check_users(users: &UsersFile) {
     for name in users.names() {
         let (principal, hash) = users.get(name).expect("named by the file");

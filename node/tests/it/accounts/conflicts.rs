@@ -9,7 +9,7 @@ const WARNING: &str = "several account sources have the same user name";
 
 #[tokio::test]
 async fn first_source_wins_and_conflict_is_reported() {
-    // `try_sign_in` uses this name and password.
+    // `try_login` uses this name and password.
     let mut row = TestAccount::new(1, "casuser");
     row.key = "secret horse".to_owned();
     let (_database, sql) = start_postgres(&[row, TestAccount::new(2, "ada")]);

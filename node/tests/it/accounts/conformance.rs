@@ -24,7 +24,7 @@ use crate::util::slapd::Slapd;
 use crate::util::{Browser, ClusterOptions, TestNode, TestResponse};
 
 const ADMINS: [&str; 3] = ["admin", "Kim", "jos\u{e9}"];
-/// Other users than the administrators.
+/// Names that resemble those of the administrators but belong to other users.
 const LOOKALIKES: [&str; 3] = ["Admin", "ad\u{200b}min", "jose"];
 /// Trimming or NFC turns each into the name of another user. `casuser` is in the default users file.
 const IMPOSTORS: [&str; 6] = [
@@ -164,7 +164,7 @@ async fn check_outage(suite: &mut ConformanceSuite) {
 
     suite.set_down(false).await;
     suite.wait_for_login().await;
-    // A late answer to a query from the outage must not be taken for this user's.
+    // A late response to a query from the outage must not be attributed to this user.
     suite.expect_login("bare").await;
     assert!(suite.gets_ticket(&mut user, "faculty").await);
 }

@@ -1,4 +1,4 @@
-//! The guarantees that all account sources have in common.
+//! Tests the guarantees that all account sources share.
 
 mod conflicts;
 mod conformance;
@@ -21,11 +21,11 @@ use serde_json::json;
 use crate::upstream::fixture::cas_definition;
 use crate::util::{Browser, TestNode, TestResponse};
 
-/// The login page of [`vault_definition`].
+/// The login path for the service of [`vault_definition`].
 pub(crate) const VAULT_LOGIN: &str = "/cas/login?service=https://vault.example.edu/";
 pub(crate) const CONSOLE: &str = "/cas/console";
 
-/// A service that requires an authenticator app.
+/// Returns the definition of a service that requires TOTP.
 pub(crate) fn vault_definition() -> &'static str {
     let policy = json!({ "multifactorAuthenticationProviders": ["mfa-gauth"] });
     cas_definition(41, "vault", json!({ "multifactorPolicy": policy }))

@@ -16,7 +16,7 @@ use tempfile::NamedTempFile;
 use super::database::{TestDatabase, USER};
 use crate::util::slapd::Slapd;
 
-/// Names of login facts, in several spellings.
+/// Attribute names that Castor reserves for data about the login, in several spellings.
 pub(super) const RESERVED_ATTRIBUTES: [&str; 13] = [
     "castor:hook-mfa=",
     "Castor:hook-mfa=",
@@ -33,10 +33,10 @@ pub(super) const RESERVED_ATTRIBUTES: [&str; 13] = [
     "credentialType",
 ];
 
-/// A key and a value, as for `--set`.
+/// A setting and its value, as for `--set`.
 pub(crate) type SettingOverride = (&'static str, &'static str);
 
-/// An account as its source stores it. An empty value is missing there.
+/// An account to store in a source. Empty values are omitted.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TestAccount {
     /// The password and the `mail` attribute. LDAP, SQL and REST also find the account by it.
@@ -132,7 +132,7 @@ pub(super) fn start_mariadb(accounts: &[TestAccount]) -> (TestDatabase, SettingO
     configure_sql(database, &url)
 }
 
-/// The service answers 503 while the returned flag is set.
+/// Starts a REST authentication service, which responds with 503 while the returned flag is set.
 pub(crate) async fn start_rest(accounts: &[TestAccount]) -> (Arc<AtomicBool>, SettingOverride) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url: &str = format!("http://{}/", listener.local_addr().unwrap()).leak();

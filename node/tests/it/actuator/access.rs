@@ -1,4 +1,5 @@
-//! Endpoints that show personal data or change something require the socket or the token, and record every request.
+//! Endpoints that show personal data or change state require the admin socket or the token, and
+//! audit every request.
 
 use crate::util::operators::AdminCaller;
 use crate::util::{Browser, TestCluster};
@@ -57,7 +58,7 @@ async fn unauthorized_requests_are_rejected_without_effect() {
             (operators, AdminCaller::Remote, 403),
         ] {
             let (status, text) = operators.actuator(caller, method, path, body).await;
-            // A missing method gets the same answer for every client.
+            // An unsupported method gets the same response for every client.
             let expected = if method == "PUT" && caller != AdminCaller::Remote {
                 [405, expected]
             } else {

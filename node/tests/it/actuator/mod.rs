@@ -1,4 +1,4 @@
-//! The actuator endpoints: access, answers and changes.
+//! Tests the actuator endpoints.
 
 mod access;
 mod public;

@@ -1,4 +1,4 @@
-//! The endpoints that every client of the operations listener may use.
+//! Tests the endpoints that every client of the operations listener may use.
 
 use axum::http::StatusCode;
 use castor_replication::driver::Readiness;
@@ -91,7 +91,8 @@ async fn index_links_to_existing_endpoints() {
         let (code, text) = operators
             .actuator(AdminCaller::Token, "GET", &expanded, "")
             .await;
-        // Sessions can only be ended here, some endpoints require a type, and this node writes no log.
+        // A single session supports only DELETE, some endpoints require parameters, and this node
+        // has no logger.
         let expected = match name.as_str() {
             "ssoSessions-ticket" => 405,
             "ticketRegistry-query" | "releaseAttributes" => 400,

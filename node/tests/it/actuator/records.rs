@@ -1,4 +1,4 @@
-//! Audit events and service definitions, as operators read them.
+//! Tests the endpoints for audit events and service definitions.
 
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ async fn cluster_with_session() -> TestCluster {
     Browser::new()
         .log_in(&cluster.nodes[0].router, PORTAL)
         .await;
-    // Waits until all events are written, because only these are shown.
+    // This waits until all events are written. The endpoints show only written events.
     let actions = cluster.audit_actions(0);
     assert_eq!(actions.last().unwrap(), "SERVICE_TICKET_CREATED");
     cluster

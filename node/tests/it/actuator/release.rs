@@ -1,4 +1,4 @@
-//! The attributes that an application would get about a person.
+//! Tests the preview of the attributes that a service would receive for a user.
 
 use serde_json::json;
 

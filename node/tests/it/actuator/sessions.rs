@@ -1,4 +1,5 @@
-//! Sessions and other tickets: finds them, shows them without secrets, and ends them on all nodes.
+//! Tests the endpoints that list sessions and other tickets, without secrets, and end them on all
+//! nodes.
 
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketKind};
 use castor_replication::engine::NewReusableTicket;
@@ -9,7 +10,6 @@ use crate::util::{Browser, TestCluster};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/%3Fa=1";
 
-/// Number of sessions on a node that have not ended.
 fn active_sessions(node: &TestNode) -> usize {
     let mut count = 0;
     node.handle.store().visit(TicketKind::Tgt, &mut |entry| {

@@ -1,14 +1,15 @@
-//! Reads every recorded answer in the ways of existing clients, which are sometimes stricter and sometimes looser than
-//! XML.
+//! Parses every snapshot as existing CAS clients do. Some are stricter than an XML parser, and some
+//! more lenient.
 //!
-//! These are only imitations of their parsers. The system tests run the clients themselves.
+//! The parsers here are imitations. The system tests run the real clients.
 
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
 use super::snapshot_dir;
 
-/// The recorded answers of a group (`validation`, `proxy`, `saml`) with this ending: case, status and body.
+/// Returns case, status and body of each snapshot in `group` (`validation`, `proxy`, `saml`) with
+/// this file extension.
 fn load_snapshots(group: &str, extension: &str) -> Vec<(String, String, String)> {
     let mut snapshots = Vec::new();
     for entry in std::fs::read_dir(snapshot_dir()).unwrap() {
@@ -35,7 +36,8 @@ fn is_success(case: &str) -> bool {
     case.starts_with("success")
 }
 
-/// The text of all elements with this local name, at any depth, joined together, as in the Java client.
+/// Concatenates the text of all elements with this local name, at any depth, as the Java client
+/// does.
 fn element_text(body: &str, local_name: &str) -> String {
     let mut reader = Reader::from_str(body);
     let (mut depth, mut text) = (0, String::new());
@@ -50,7 +52,7 @@ fn element_text(body: &str, local_name: &str) -> String {
     }
 }
 
-/// The local name of the first element below the root. python-cas looks at nothing else.
+/// Returns the local name of the root's first child, which is all that python-cas checks.
 fn first_child(body: &str) -> String {
     let mut reader = Reader::from_str(body);
     let mut depth = 0;
@@ -94,7 +96,7 @@ fn java_client_can_detect_failure_from_element_text() {
 #[test]
 fn positional_and_substring_parsers_find_the_result() {
     for (case, status, body) in load_snapshots("validation", "xml") {
-        // mod_auth_cas uses the name as it is, and load tests search for the start of the element.
+        // mod_auth_cas uses the user name verbatim, and load tests search for the start tag.
         let has_user = body.contains("<cas:user>casuser</cas:user>");
         let has_success = body.contains("<cas:authenticationSuccess>");
         assert_eq!(

@@ -1,9 +1,11 @@
-//! Compares every answer for applications byte for byte with `node/testdata/answers`: success and each error code, in
-//! text, XML, JSON and SAML 1.1, with status and headers.
+//! Compares every response to a service byte for byte with the snapshots in
+//! `node/testdata/answers`. They cover success and each error code in text, XML, JSON and SAML 1.1,
+//! with status and headers.
 //!
-//! Values that differ in each run (ticket ids, times, ports) are replaced by words. After a deliberate change, write
-//! the answers again with `CASTOR_WRITE_ANSWERS=1 cargo test -p castor-node --test it answers`, and review the diff.
-//! That run fails, because it compares nothing. HTML pages are not compared.
+//! Values that differ in each run (ticket ids, times, ports) are replaced by placeholders. After a
+//! deliberate change, record the snapshots again with `CASTOR_WRITE_ANSWERS=1 cargo test -p
+//! castor-node --test it answers`, and review the diff. That run fails, because it compares
+//! nothing. HTML pages are not compared.
 
 mod clients;
 mod proxy;
@@ -17,7 +19,7 @@ use regex::Regex;
 use crate::util::cas_fixture::encode;
 use crate::util::{Browser, CasFixture, ClusterOptions, TestCluster, TestResponse};
 
-/// Gets attributes, and may proxy to a callback on `localhost`.
+/// A service that receives attributes and may proxy with a callback on `localhost`.
 const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 30,
     "name": "Wiki", "serviceId": "^https://wiki\\.example\\.edu/.*", "evaluationOrder": 5,
     "attributeReleasePolicy": {
@@ -27,7 +29,7 @@ const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
       "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
       "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
-/// Gets only the user name.
+/// A service that receives only the user name.
 const BARE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 31,
     "name": "Bare", "serviceId": "^https://bare\\.example\\.edu/.*", "evaluationOrder": 6,
     "attributeReleasePolicy": {
@@ -45,7 +47,7 @@ fn is_recording() -> bool {
     std::env::var_os("CASTOR_WRITE_ANSWERS").is_some()
 }
 
-/// Compares an answer with the file of this name.
+/// Compares a response with the snapshot file `name`.
 fn assert_snapshot(name: &str, response: &TestResponse) {
     let actual = format_snapshot(response);
     let file = snapshot_dir().join(name);
@@ -56,8 +58,8 @@ fn assert_snapshot(name: &str, response: &TestResponse) {
     assert_eq!(actual, expected, "{name} is not as it was");
 }
 
-/// Status, sorted headers, an empty line and the body. The length is left out, because it depends on the length of the
-/// ids.
+/// Formats status, sorted headers and body. `Content-Length` is omitted, because it depends on the
+/// length of the ids.
 fn format_snapshot(response: &TestResponse) -> String {
     let mut headers: Vec<String> = response
         .headers
@@ -88,7 +90,7 @@ async fn start_fixture() -> CasFixture {
     CasFixture::with_services(&[WIKI, BARE]).await
 }
 
-/// A node that is not ready and cannot decide anything.
+/// Starts a node that keeps waiting for an unreachable seed.
 async fn start_unready_node() -> TestCluster {
     let options = ClusterOptions {
         unreachable_seeds: 1,
@@ -98,7 +100,6 @@ async fn start_unready_node() -> TestCluster {
     TestCluster::spawn(1, options)
 }
 
-/// Removes all service definitions.
 fn clear_services(fixture: &CasFixture) {
     let services = &fixture.cluster.nodes[0].sso.services;
     services.replace(Default::default());

@@ -1,4 +1,4 @@
-//! `/proxy`.
+//! Snapshot tests for `/proxy`.
 
 use super::{
     SERVICE, assert_snapshot, clear_services, encode, send_get, start_fixture, start_unready_node,
@@ -7,7 +7,7 @@ use crate::util::TestCluster;
 
 const FORMATS: [(&str, &str); 2] = [("xml", ""), ("json", "&format=JSON")];
 
-/// Sends the request in both formats, and compares the answers.
+/// Sends the request in both formats and compares each response with its snapshot.
 async fn assert_case(cluster: &TestCluster, case: &str, query: &str) {
     for (extension, format) in FORMATS {
         let response = send_get(cluster, &format!("/proxy?{query}{format}")).await;

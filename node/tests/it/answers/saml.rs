@@ -1,4 +1,4 @@
-//! `/samlValidate`.
+//! Snapshot tests for `/samlValidate`.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -65,7 +65,7 @@ async fn success_and_errors_match_snapshots() {
     let unregistered = saml_validate(&fixture.cluster, &target_query(SERVICE), &ticket).await;
     assert_case("UNAUTHORIZED_SERVICE", &unregistered);
     let unready = start_unready_node().await;
-    // The status is the same for every request, so that a proxy asks another node.
+    // Every request gets 503, so that the reverse proxy retries at another node.
     for (query, ticket) in [
         (target_query(SERVICE).as_str(), ticket.as_str()),
         ("", "<x/>"),

@@ -1,4 +1,4 @@
-//! `/validate`, `/serviceValidate`, `/proxyValidate` and both below `/p3`.
+//! Snapshot tests for `/validate`, `/serviceValidate`, `/proxyValidate` and the `/p3` variants.
 
 use super::{
     BARE_SERVICE, SERVICE, assert_snapshot, clear_services, encode, send_get, start_fixture,
@@ -6,11 +6,11 @@ use super::{
 };
 use crate::util::{Browser, TestCluster, TestResponse};
 
-/// An endpoint with a format: the ending of the file, the path, and the addition to the query.
+/// The snapshot's file extension, the path, and the query suffix that selects the format.
 type Endpoint = (&'static str, &'static str, &'static str);
 
 const CAS1_ENDPOINT: Endpoint = ("txt", "/validate", "");
-/// Endpoints for service tickets only. Their answers in one format are identical.
+/// Endpoints that accept only service tickets. Their responses in the same format are identical.
 const SERVICE_ENDPOINTS: [Endpoint; 4] = [
     ("xml", "/serviceValidate", ""),
     ("xml", "/p3/serviceValidate", ""),

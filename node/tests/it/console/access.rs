@@ -1,4 +1,4 @@
-//! Who gets in.
+//! Tests access control for the console.
 
 use super::{ADMIN, VIEWER, browser, follow, open_as, start_cluster};
 use crate::util::{Browser, TestCluster};
@@ -76,7 +76,7 @@ async fn disallowed_address_gets_configuration_hint() {
     let (status, body) =
         open_console(Browser::new().with_header("x-forwarded-for", "198.51.100.1")).await;
     assert!(status == 403 && body.contains("198.51.100.1") && body.contains("console.allow"));
-    // The address of a proxy that is not configured says nothing about the browser.
+    // Behind an untrusted proxy, the browser's address is unknown.
     let via_untrusted_proxy =
         Browser::from_address("192.0.2.1:5").with_header("x-forwarded-for", "198.51.100.1");
     let (status, body) = open_console(via_untrusted_proxy).await;
@@ -99,7 +99,7 @@ async fn console_ticket_is_bound_to_its_browser() {
     let response = victim.get(router, &link).await;
     assert_eq!(response.status, 403);
     assert!(victim.cookies.is_empty(), "{:?}", victim.cookies);
-    // It is used up, and tickets for applications are of no use here.
+    // The ticket is now consumed. A ticket for another service is rejected too.
     assert_eq!(attacker.get(router, &link).await.status, 403);
     let other = "/cas/login?service=https%3A%2F%2Fportal.example.edu%2F";
     let ticket = attacker.get(router, other).await.ticket().unwrap();

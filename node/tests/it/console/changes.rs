@@ -1,4 +1,4 @@
-//! What people may change, and how it is protected.
+//! Tests authorization, CSRF protection and reauthentication for changes in the console.
 
 use axum::http::StatusCode;
 use castor_config::types::SameSite;
@@ -20,7 +20,6 @@ async fn open_sessions_page(cluster: &TestCluster, user: (&str, &str)) -> (Brows
     (browser, page)
 }
 
-/// Somebody else who is signed in, as a browser.
 async fn log_in_professor(cluster: &TestCluster) -> Browser {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();
@@ -72,7 +71,7 @@ async fn ending_all_sessions_of_a_user_is_audited() {
     for other in &mut others {
         assert!(!is_logged_in(&cluster, other).await);
     }
-    // The same form again changes nothing.
+    // Resubmitting the form has no effect.
     let response = admin.post(router, END_SESSIONS, &fields).await;
     let page = follow(&mut admin, &[router], response).await;
     assert!(
@@ -127,7 +126,7 @@ async fn forged_and_viewer_forms_are_rejected() {
     }
     let (mut viewer, page) = open_sessions_page(&cluster, VIEWER).await;
     assert!(!page.body.contains(END_SESSIONS), "a viewer has no button");
-    // A viewer who makes up the form has no token, and with the one of somebody else it is not theirs.
+    // A viewer gets no CSRF token, and cannot use that of another user.
     let fields = [("token", token), ("user", "professor")];
     assert_eq!(viewer.post(router, END_SESSIONS, &fields).await.status, 403);
     assert!(is_logged_in(&cluster, &mut other).await);
@@ -233,7 +232,7 @@ async fn pending_form_survives_reauthentication() {
     let routers: Vec<_> = cluster.nodes.iter().map(|node| &node.router).collect();
     let mut other = log_in_professor(&cluster).await;
     let (mut admin, page) = open_sessions_page(&cluster, ADMIN).await;
-    // The session ended meanwhile, which is the same as a password that was typed long ago, but needs no waiting.
+    // An ended session has the same effect as an old authentication, and needs no waiting.
     let token = hidden_field(&page, END_SESSIONS, "token").to_owned();
     admin.get(routers[0], "/cas/logout").await;
     let description = "End <b>all</b> sessions & more";

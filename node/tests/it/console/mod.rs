@@ -1,4 +1,4 @@
-//! The console for operators: who gets in, and what they may do.
+//! Tests the admin console.
 
 mod access;
 mod changes;
@@ -11,7 +11,7 @@ mod user;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
 use crate::util::{ClusterOptions, TestCluster};
 
-/// A cluster where `casuser` is an administrator of the console, and the faculty may look.
+/// Starts a cluster in which `casuser` is a console administrator and faculty members are viewers.
 async fn start_cluster(size: usize, extra: &[(&'static str, &'static str)]) -> TestCluster {
     let roles = [
         ("console.admins", "casuser"),

@@ -1,4 +1,4 @@
-//! What the pages show.
+//! Tests the rendering of console pages.
 
 use castor_proto::fields::Fields;
 use castor_proto::ticket::{Payload, Principal, Tgt};

@@ -1,4 +1,4 @@
-//! Applications: found, added, changed, tried, deleted and restored.
+//! Tests searching, adding, editing, previewing, deleting and restoring services in the console.
 
 use axum::Router;
 use castor_web::form::encode;
@@ -10,7 +10,7 @@ use crate::util::{Browser, TestCluster, TestResponse};
 
 const SERVICES_PATH: &str = "/cas/console/applications";
 
-/// The value of a hidden field in the form that is sent to this place.
+/// Returns the value of a hidden field in the form that posts to `action`.
 fn hidden_form_field(page: &TestResponse, action: &str, name: &str) -> String {
     let (_, form) = (page.body)
         .split_once(&format!("action=\"{SERVICES_PATH}/{action}\""))
@@ -21,7 +21,7 @@ fn hidden_form_field(page: &TestResponse, action: &str, name: &str) -> String {
     rest.split('"').next().unwrap().to_owned()
 }
 
-/// Sends a form of this page, with its hidden fields and these.
+/// Submits a form of `page` with its hidden fields and `fields`.
 async fn submit_form(
     browser: &mut Browser,
     router: &Router,
@@ -55,7 +55,7 @@ async fn accepts_logins(cluster: &TestCluster, url: &str) -> bool {
     page.status == 200
 }
 
-/// A cluster with the wiki, an administrator, and the page of the wiki.
+/// Registers the wiki. Returns the cluster, the administrator's browser and the wiki's page.
 async fn start_with_wiki() -> (TestCluster, Browser, TestResponse) {
     let cluster = start_cluster(1, &[]).await;
     let router = &cluster.nodes[0].router;
@@ -415,7 +415,7 @@ async fn saml_sp_is_registered_from_metadata() {
             );
         }
     }
-    // Nobody renews a file that was given by hand.
+    // Uploaded metadata is never refreshed, so it is accepted after `validUntil`.
     let expired = metadata(" validUntil='2020-01-01T00:00:00Z'");
     let fields = [("kind", "saml"), ("metadata", &*expired), ("do", "read")];
     let page = submit_form(&mut admin, router, &page, "save", &fields).await;
@@ -455,7 +455,7 @@ async fn saml_sp_is_registered_from_metadata() {
     let service = services.service_provider(entity_id, &[]).unwrap();
     assert_eq!(service.document["metadata"], expired.replace("\r\n", "\n"));
 
-    // What the form does not send stays, and the metadata with it.
+    // Fields that the form omits keep their values, including the metadata.
     let fields = [("description", "Of the library"), ("do", "save")];
     let page = submit_form(&mut admin, router, &page, "save", &fields).await;
     assert!(page.body.contains("Wiki is saved"), "{}", page.body);
@@ -467,7 +467,7 @@ async fn saml_sp_is_registered_from_metadata() {
         "{list}"
     );
 
-    // The trial shows what the application gets.
+    // The preview shows the NameID that the SP receives.
     let name = json!({ "application": entity_id, "person": "casuser", "name": "c29tZQ" });
     let names = json!({ "names": [name] }).to_string();
     let operators = &cluster.nodes[0].operators;
@@ -572,7 +572,7 @@ async fn oidc_client_secret_is_shown_once() {
         assert!(section.contains(part), "{part}: {section}");
     }
 
-    // Later changes keep what the application knows.
+    // Later edits keep the client id and secret.
     let fields = [
         ("description", "Für alle"),
         ("person", "casuser"),

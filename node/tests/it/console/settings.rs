@@ -1,4 +1,4 @@
-//! Settings of the cluster, refusals and events.
+//! Tests the console pages for cluster settings, refusals and events.
 
 use axum::Router;
 
@@ -56,7 +56,7 @@ async fn setting_is_set_and_unset_with_history() {
     );
     let idle = || node.sso.config.load().tickets.tgt.idle.0.as_secs() / 60;
     assert_eq!(idle(), 47);
-    // Somebody who saw no setting does not replace one.
+    // A form that was loaded before the setting was stored cannot overwrite it.
     let stale = [("key", key), ("value", "48m"), ("do", "set")];
     let stale = submit_form(&mut admin, &node.router, (&page, &save), &stale).await;
     assert!(stale.body.contains("It is now: 47m"), "{}", stale.body);

@@ -1,4 +1,5 @@
-//! Other providers as operators see them, and the account page of somebody who comes from one. The provider is a proxy.
+//! Tests how the console and the account page show external IdPs and their users. The IdP here is
+//! an authenticating proxy.
 
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 const PUBLIC_URL: &str = "https://sso.example.edu/cas";
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
-/// An application that takes only a provider which nobody has configured.
+/// A service that accepts only an IdP that is not configured.
 const UNKNOWN_IDP_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 9, "name": "Lab",
     "serviceId": "^https://lab\\.example\\.edu/.*", "evaluationOrder": 9,
     "accessStrategy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
@@ -18,7 +19,8 @@ const UNKNOWN_IDP_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRegi
         "@class": "org.apereo.cas.services.DefaultRegisteredServiceDelegatedAuthenticationPolicy",
         "allowedProviders": ["java.util.ArrayList", ["entra"]], "exclusive": true}}}"#;
 
-/// One node whose provider `guests` names people without an account, and the file of its secret.
+/// Starts a node with the IdP `guests`, whose users have no local account. Also returns the IdP's
+/// secret file.
 async fn start_cluster() -> (TestCluster, tempfile::NamedTempFile) {
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, SECRET).unwrap();
@@ -39,7 +41,7 @@ async fn start_cluster() -> (TestCluster, tempfile::NamedTempFile) {
     (TestCluster::start(1, options).await, secret)
 }
 
-/// Goes to the provider and back, as the proxy names this person. `more` is added to the first link.
+/// Logs in with the proxy asserting `name`. `extra_query` is appended to the first URL.
 async fn log_in_via_proxy(
     cluster: &TestCluster,
     name: &str,

@@ -1,4 +1,5 @@
-//! The page about one user: what the help desk sees there, what it does not, and what is unknown.
+//! Tests the console's user page, including what it hides from the help desk and how it marks
+//! incomplete data.
 
 use super::{ADMIN, VIEWER, browser, follow, hidden_field, open_as, start_cluster};
 use crate::factors::enroll_totp;
@@ -9,7 +10,7 @@ const HELP_DESK: (&str, &str) = ("jdoe7", "Mellon");
 const USER_PAGE: &str = "/cas/console/user?user=casuser";
 const RULE: &str = "memberOf does not match ^faculty$";
 
-/// One node with a help desk and these administrators.
+/// Starts one node with a help desk user and these administrators.
 async fn start_with_help_desk(admins: &'static str, options: ClusterOptions) -> TestCluster {
     let options = ClusterOptions {
         settings: vec![
@@ -37,7 +38,7 @@ async fn populate_user(cluster: &TestCluster) {
     let throttle = &node.sso.throttle;
     let attempt = throttle.begin_login_attempt("casuser", Some([192, 0, 2, 9].into()));
     attempt.unwrap().record_failure().await;
-    // Only what is written can be found.
+    // Wait until the audit events are written, so that the page can find them.
     cluster.audit_events(0);
 }
 
@@ -112,7 +113,7 @@ async fn help_desk_cannot_view_administrator() {
 
 #[tokio::test]
 async fn unresponsive_source_is_not_shown_as_empty() {
-    // It takes connections and says nothing.
+    // This listener accepts connections but never responds.
     let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
         "name = \"hr\"\nurl = \"postgresql://castor@{}/hr\"\ntls = false\noptional = true\n\
@@ -143,7 +144,7 @@ async fn unresponsive_source_is_not_shown_as_empty() {
 
 #[tokio::test]
 async fn unresponsive_nodes_are_not_shown_as_empty() {
-    // These nodes replicate tickets, but answer no questions.
+    // These nodes replicate tickets but do not serve peer queries.
     let cluster = start_cluster(3, &[]).await;
     let router = &cluster.nodes[0].router;
     let page = open_as(&mut browser(), &[router], USER_PAGE, VIEWER).await;

@@ -1,4 +1,4 @@
-//! What people do on their own page.
+//! Tests the self-service account page.
 
 use super::{
     ACCOUNT, CASUSER, PROFESSOR, TotpDevice, enroll_totp, mfa_record, open_account_page,
@@ -26,7 +26,7 @@ async fn totp_is_enrolled_by_first_valid_code_and_then_required() {
     let mut phone = TotpDevice::new(key);
     let code = phone.next_code();
     let fields = [("sealed", sealed), ("name", "Phone <1>"), ("code", &*code)];
-    // A double click registers one app.
+    // A double submit enrolls only one authenticator.
     for _ in 0..2 {
         let page = submit_account_form(&mut jane, node, (&retry, "/app-confirm"), &fields).await;
         assert!(
@@ -76,7 +76,7 @@ async fn recovery_codes_are_shown_once_and_work_once() {
     let version = hidden_field(&page, "action=\"/cas/account/codes\"", "seen").to_owned();
     let version = [("seen", &*version)];
     let codes_page = submit_account_form(&mut jane2, node, (&page, "/codes"), &version).await;
-    // Whoever loads the page again keeps the codes that they have printed.
+    // Reloading the page must not replace codes that the user has already printed.
     let retry = submit_account_form(&mut jane2, node, (&page, "/codes"), &version).await;
     assert!(retry.body.contains("Your codes have not changed"));
     let codes: Vec<&str> = codes_page.body.split("<li><code>").skip(1).collect();
@@ -90,7 +90,7 @@ async fn recovery_codes_are_shown_once_and_work_once() {
         let mut other_browser = browser();
         let (prompt, login) = submit_password(&mut other_browser, node, ACCOUNT, CASUSER).await;
         assert!(prompt.body.contains("No phone or key at hand?"));
-        // A remembered browser would not help here.
+        // The account page does not accept a trusted browser, so the option is not offered.
         assert!(!prompt.body.contains("rememberBrowser"), "{prompt:?}");
         let response = submit_code(&mut other_browser, node, (&prompt, &login), &input).await;
         assert_eq!(response.status.is_redirection(), is_valid, "{response:?}");
@@ -188,7 +188,7 @@ async fn template_folder_overrides_messages_and_templates() {
         let page = jane.get(&node.router, ACCOUNT).await;
         let is_customized = page.body.contains("House style") && page.body.contains(title);
         assert!(is_customized, "{}", page.body);
-        // The built-in page stands in for a template that fails.
+        // A template that fails to render falls back to the built-in one.
         let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
         assert!(setup.body.contains("class=\"secret\""), "{}", setup.body);
     }
@@ -233,7 +233,7 @@ async fn otpauth_label_includes_host() {
             vec![("http.public_url", "https://sso.example.edu:8443/cas")],
             "%28sso.example.edu%208443%29",
         ),
-        // The host that the browser has asked.
+        // Without a public URL, the label has the host of the request.
         (vec![], "%28sso.example.edu%29"),
     ] {
         let cluster = start_cluster(&set).await;

@@ -1,4 +1,5 @@
-//! Wrong codes: each counts for the person, at whichever sign-in and node it was typed.
+//! Tests brute-force protection for one-time codes. Failures are counted per user, across logins
+//! and nodes.
 
 use castor_authn::throttle::ThrottleFilter;
 use castor_factors::recovery::RecoveryCode;
@@ -13,10 +14,10 @@ use crate::util::cluster::TestNode;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, hidden_field};
 
-/// No app shows it.
+/// Too short to be a valid TOTP code.
 pub(super) const WRONG_CODE: &str = "12345";
 
-/// Types a code at a sign-in of its own.
+/// Verifies a code of `casuser` as part of a new login attempt.
 pub(super) async fn verify_code(node: &TestNode, code: &str) -> CodeVerification {
     let factors = node.sso.factors.as_ref().unwrap();
     let attempt = node.sso.rng.bytes::<16>().map(char::from);
@@ -27,7 +28,6 @@ pub(super) async fn verify_code(node: &TestNode, code: &str) -> CodeVerification
         .verification
 }
 
-/// Ends the pause after wrong codes.
 pub(super) async fn clear_throttle(node: &TestNode) {
     let throttle = &node.sso.throttle;
     let counters = throttle.list_counters(&ThrottleFilter::default());
@@ -71,7 +71,7 @@ async fn totp_is_disabled_after_100_consecutive_failures() {
     );
     assert!(!mfa_record(node, "casuser").is_locked_out());
     assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
-    // Whoever does not know the count reads it as a record of nobody.
+    // The stored failure counter is listed neither as a user nor as an unreadable record.
     let (listed, unreadable) = factors.list_records().unwrap();
     assert_eq!((listed.len(), unreadable), (1, 0));
 }
@@ -94,7 +94,7 @@ async fn login_is_aborted_after_five_wrong_codes() {
     ] {
         page = submit_code(&mut jane, node, (&page, &login), code).await;
         assert!(page.body.contains(message), "{}", page.body);
-        // Otherwise nobody would count the wrong codes.
+        // Wrong codes can be counted only if the attempt is stored as a ticket.
         let is_over = page.body.contains("id=\"password\"");
         assert!(is_over || hidden_field(&page, "<form", "attempt").starts_with("TST-"));
     }
@@ -117,7 +117,7 @@ async fn codes_are_always_throttled_and_operator_can_clear() {
         verify_code(node, &code).await,
         CodeVerification::Throttled(1..)
     ));
-    // A pause ends no sign-in.
+    // Throttled attempts do not abort the login.
     let mut jane = browser();
     let (mut page, login) = submit_password(&mut jane, node, "/cas/account", CASUSER).await;
     for _ in 0..6 {

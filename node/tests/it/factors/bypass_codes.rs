@@ -1,4 +1,5 @@
-//! The pass for a day: it stands for a phone that is at home, and for nothing else.
+//! Tests the one-day bypass code, which replaces the second factor at login and grants nothing
+//! else.
 
 use castor_cluster::tickets::SessionStart;
 use castor_proto::ticket::Principal;
@@ -55,7 +56,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
     }
     let after = node.tickets.date_now();
     assert!(after - before < BYPASS_CODE_LIFETIME_MS);
-    // The phone works beside it.
+    // TOTP still works.
     open_account_page(node, CASUSER, Some(&mut phone)).await;
     let operators = &node.operators;
     let path = "/admin/v1/factors?user=casuser";
@@ -75,7 +76,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
     };
     assert_eq!(count("MFA_DAY_PASS", "casuser"), 1);
     assert_eq!(count("MFA_SUCCESS", "by a pass for a day"), 3);
-    // A reset ends it with the factors.
+    // An MFA reset also revokes the bypass code.
     super::resets::reset_mfa(node, AdminCaller::Socket, "casuser").await;
     let factors = node.sso.factors.as_ref().unwrap();
     assert!(
@@ -114,7 +115,7 @@ async fn bypass_code_needs_enrollment_and_revocation_ends_its_sessions() {
         let page = browser.get(&node.router, "/cas/login").await;
         assert_eq!(!page.body.contains("id=\"password\""), stays_active);
     }
-    // A sign-in that was under way.
+    // This login was in flight when the code was revoked.
     let late = SessionStart {
         previous: None,
         principal: User::decode(Principal {

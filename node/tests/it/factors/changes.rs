@@ -1,4 +1,4 @@
-//! Who may change the factors of an account, and when.
+//! Tests who may change the second factors of an account, and when.
 
 use castor_config::types::SameSite;
 use castor_proto::fields::Fields;
@@ -14,7 +14,8 @@ use crate::util::cluster::TestNode;
 use crate::util::sites::{browser, follow, hidden_field, open_as};
 use crate::util::{Browser, ClusterOptions};
 
-/// A browser with a session of `casuser` that began some minutes ago, with these notes about the second factor.
+/// Returns a browser with a session of `casuser` that is `minutes` old and has these MFA
+/// attributes.
 pub(super) async fn browser_with_aged_session(
     node: &TestNode,
     minutes: u64,
@@ -197,7 +198,6 @@ async fn last_factor_is_kept_if_a_service_requires_it() {
             page.body.contains("Bank requires a code from an app"),
             !is_removable
         );
-        // Whoever makes up the form gets the same answer as one whose page is old.
         let setup = submit_account_form(&mut browser, node, (&page, "/codes"), &[]).await;
         assert!(setup.body.contains("We show these codes only now"));
         if is_removable {
@@ -242,7 +242,7 @@ async fn first_enrollment_requires_setup_network() {
     assert!(page.body.contains("class=\"secret\""), "{}", page.body);
 }
 
-/// The session is older than the factor.
+/// This also applies to a session that began before the enrollment.
 #[tokio::test]
 async fn console_requires_mfa_once_user_is_enrolled() {
     let cluster = start_cluster(&[("console.admins", "casuser")]).await;

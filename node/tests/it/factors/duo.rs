@@ -1,4 +1,5 @@
-//! Duo: the way there and back, its failure modes, and that nobody gets round it or round a factor of their own.
+//! Tests the redirect to Duo and its callback, the failure modes, and attempts to bypass Duo or a
+//! local factor.
 
 use super::{
     ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, enroll_totp, open_account_page, submit_account_form,
@@ -16,7 +17,7 @@ const DUO_UNAVAILABLE: &str = "Duo does not answer";
 const MFA_FOR_ALL: (&str, &str) = ("factors.demanded_of", "*");
 const FAIL_OPEN: (&str, &str) = ("factors.duo.failure_mode", "open");
 
-/// Applications by name, with their factors and failure mode.
+/// The name, MFA providers and failure mode of each service.
 const SERVICES: [(&str, &str, &str); 9] = [
     ("duo", r#""mfa-duo""#, "UNDEFINED"),
     ("shut", r#""mfa-duo""#, "CLOSED"),
@@ -75,14 +76,14 @@ fn login_path(service: &str) -> String {
     format!("/cas/login?service=https://{service}.example.edu/")
 }
 
-/// A new browser, and what follows the password there.
+/// Submits the password in a new browser. Returns the browser and the response.
 async fn start_login(node: &TestNode, path: &str) -> (Browser, TestResponse) {
     let mut browser = browser();
     let (page, _) = submit_password(&mut browser, node, path, CASUSER).await;
     (browser, page)
 }
 
-/// Presses the button that chooses Duo, or tries again.
+/// Presses the button that selects or retries Duo.
 async fn choose_duo(
     browser: &mut Browser,
     node: &TestNode,
@@ -98,7 +99,7 @@ async fn choose_duo(
     submit_login_form(browser, node, (path, page), &fields).await
 }
 
-/// What an application learns with the ticket in an answer.
+/// Validates the ticket in `response` and returns the body of the validation response.
 async fn validate_ticket(node: &TestNode, service: &str, response: &TestResponse) -> String {
     let ticket = response.ticket().unwrap_or_else(|| panic!("{response:?}"));
     let query = format!("service=https://{service}.example.edu/&ticket={ticket}");
@@ -141,7 +142,8 @@ async fn callback_works_once_at_any_node_in_the_same_browser() {
     let details = audit_details(&cluster, "MFA_SUCCESS");
     assert!(details.contains("factor=duo_push") && details.contains("txid=tx-7"));
 
-    // The back button leads on. A browser that has missed the first answer gets nothing for the same one.
+    // Repeating the callback continues with the existing session. A browser without that session is
+    // refused.
     validate_ticket(third, "duo", &jane.get(&third.router, &callback).await).await;
     assert_refused(&duplicate.get(&third.router, &callback).await, "<form");
     assert_refused(
@@ -175,7 +177,7 @@ async fn retry_after_denial_or_mismatched_token_needs_no_password() {
     }
     assert!(audit_details(&cluster, "MFA_FAILED").contains("preferred_username"));
 
-    // No failure mode helps somebody who has been at Duo.
+    // The failure mode no longer applies once the user has been redirected to Duo.
     let callback = duo.allow(&choose_duo(&mut jane, node, &path, &page).await);
     duo.state().health = DuoHealth::Down;
     let page = jane.get(&node.router, &callback).await;
@@ -245,7 +247,7 @@ async fn fail_open_bypasses_neither_account_page_nor_local_factor() {
     assert_refused(&page, TOTP_PROMPT);
     let (_, page) = start_login(node, &format!("{both}&authn_method=mfa-duo")).await;
     assert_refused(&page, DUO_UNAVAILABLE);
-    // The attempt of an application that takes only Duo, sent for one that takes the code.
+    // Start a login for a Duo-only service, and continue it for one that also accepts TOTP.
     let (mut attacker, page) = start_login(node, &login_path("shut")).await;
     assert_refused(
         &choose_duo(&mut attacker, node, &both, &page).await,
@@ -310,7 +312,7 @@ async fn enrolling_local_factor_requires_duo() {
     let page = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(page.body.contains("class=\"secret\""), "{page:?}");
 
-    // Nor does an address get round the factor that somebody has.
+    // `authn_method` cannot bypass an enrolled local factor either.
     enroll_totp(node, "casuser", "Phone").await;
     let (_, page) = start_login(node, &(login_path("portal") + "&authn_method=mfa-duo")).await;
     assert_refused(&page, TOTP_PROMPT);

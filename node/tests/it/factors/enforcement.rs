@@ -1,4 +1,5 @@
-//! Every way to a ticket for an application that demands a second factor, and what a session with one is worth.
+//! Tests that MFA is enforced on every route to a ticket, and how long and where a completed MFA
+//! applies.
 
 use castor_sso::factors::MfaRecord;
 use castor_user::UserName;
@@ -18,23 +19,24 @@ const PORTAL: &str = "https://portal.example.edu/home";
 const LOGIN: &str = "/cas/login?service=https://portal.example.edu/home";
 const LOGIN_BANK: &str = "/cas/login?service=https://bank.example.edu/";
 
-/// Demands a code from everybody.
+/// Requires TOTP for all users.
 const BANK_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 30, "name": "Bank",
     "serviceId": "^https://bank\\.example\\.edu/.*", "multifactorPolicy": {
     "@class": "org.apereo.cas.services.DefaultRegisteredServiceMultifactorPolicy",
     "multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}}"#;
-/// Takes nothing but security keys.
+/// Accepts only security keys.
 const VAULT_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 31, "name": "Vault",
     "serviceId": "^https://vault\\.example\\.edu/.*", "multifactorPolicy": {
     "@class": "org.apereo.cas.services.DefaultRegisteredServiceMultifactorPolicy",
     "multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-webauthn"]]}}"#;
-/// Calls other applications.
+/// May proxy to other services.
 const MAIL_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 32, "name": "Mail",
     "serviceId": "^https://mail\\.example\\.edu/.*", "proxyPolicy": {
     "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
     "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
-/// A node with these applications, and the session of somebody who has an app and did not need it.
+/// Starts a node with these services. Its user has enrolled TOTP, but is logged in with the
+/// password only.
 async fn start_fixture(set: &[(&'static str, &'static str)]) -> (CasFixture, TotpDevice) {
     let mut settings = set.to_vec();
     settings.push(("http.rest", "true"));
@@ -124,7 +126,7 @@ async fn no_route_bypasses_mfa() {
     let body = validate(node, BANK, &renewed, "&renew=true").await;
     assert!(body.contains("<cas:authnContextClass>mfa-gauth<"), "{body}");
 
-    // A demand that is made after the ticket counts for it.
+    // A requirement that is added after the ticket was issued applies at validation.
     let ticket = fixture.browser.get(&node.router, LOGIN).await.ticket();
     let ticket = ticket.unwrap();
     node.apply_settings(&[("factors.demanded_of", "[\"*\"]")])
@@ -176,7 +178,7 @@ async fn proxy_tickets_are_issued_after_mfa_expires() {
     node.apply_settings(&[("factors.counts_for", "\"1s\"")])
         .await;
     while fixture.browser.get(&node.router, LOGIN_BANK).await.status == 302 {}
-    // The application may ask for its ticket only after the factor has ceased to count in the browser.
+    // The service may request its PGT after MFA has expired for the browser.
     let (late, _) = fixture.pgt("https://mail.example.edu/").await;
     for pgt in [early, late] {
         let path = format!("/proxy?pgt={pgt}&targetService={BANK}");
@@ -213,7 +215,7 @@ async fn rest_client_sends_code_with_password() {
             assert_eq!(has_hint, bank_status == 403, "{code}: {grant:?}");
         }
     }
-    // On campus the general rule does not count, but only there.
+    // The exempt network lifts the global requirement, but not that of a service.
     node.apply_settings(&[("factors.demanded_of", "[\"*\"]")])
         .await;
     let created = rest_post(node, "/cas/v1/tickets", &credentials, campus).await;
@@ -304,7 +306,7 @@ async fn step_up_does_not_count_as_fresh_login() {
         let ticket = response.ticket().unwrap();
         let body = validate(node, BANK, &ticket, "&renew=true").await;
         assert!(body.contains("INVALID_TICKET"), "{is_trusted}: {body}");
-        // The next ticket says when the password was typed.
+        // The next ticket reports the time of the password login.
         let response = old.get(&node.router, LOGIN_BANK).await;
         let body = validate(node, BANK, &response.ticket().unwrap(), "").await;
         let authenticated_at = between(&body, "<cas:authenticationDate>", "<").unwrap();
@@ -312,7 +314,7 @@ async fn step_up_does_not_count_as_fresh_login() {
         let age = Clock::system().timestamp().as_second() - authenticated_at.as_second();
         assert!((29 * 60..40 * 60).contains(&age), "{is_trusted}: {age}");
     }
-    // A shorter time also ends what was remembered before.
+    // Shortening the trust period also affects browsers that are already trusted.
     node.apply_settings(&[("factors.remember", "\"0s\"")]).await;
     let mut old = browser_with_aged_session(node, 30, &[]).await;
     let trust_cookie = ("__Host-CASBROWSER".to_owned(), trust_cookie);
@@ -340,7 +342,7 @@ async fn network_exemption_ends_outside_the_network() {
 
 #[tokio::test]
 async fn unknown_trigger_attribute_requires_mfa() {
-    // It takes connections and says nothing.
+    // This listener accepts connections but never responds.
     let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
         "name = \"hr\"\nurl = \"postgresql://castor@{}/hr\"\ntls = false\noptional = true\n\
@@ -407,7 +409,7 @@ async fn reopened_enrollment_page_keeps_its_secret() {
     let mut phone = TotpDevice::new(&secret(&first));
     let response = submit_code(&mut professor, node, (&wrong, &login), &phone.next_code()).await;
     assert!(response.ticket().is_some(), "{response:?}");
-    // The same form once more, as after F5, goes on with the session.
+    // Resubmitting the form, as a reload does, continues with the existing session.
     let response = submit_code(&mut professor, node, (&wrong, &login), "000000").await;
     assert!(response.ticket().is_some(), "{response:?}");
     assert_eq!(mfa_record(node, PROFESSOR.0).totp.len(), 1);
@@ -426,7 +428,7 @@ async fn grace_period_shows_notice_and_offers_enrollment() {
     let (notice, login) = submit_password(&mut professor, node, LOGIN, PROFESSOR).await;
     assert!(notice.body.contains("In 2 days"), "{notice:?}");
     let proceed = [("_eventId", "proceed")];
-    // Whoever has only read a notice since the password has just signed in, once.
+    // Only the first ticket after the notice satisfies `renew`.
     for is_new in [true, false] {
         let response = submit_login_form(&mut professor, node, (&login, &notice), &proceed).await;
         let body = validate(node, PORTAL, &response.ticket().unwrap(), "&renew=true").await;
@@ -468,7 +470,7 @@ async fn blocked_enrollment_shows_reason_and_help_link() {
     for message in ["on campus", "help desk", "https://help.example.edu/proof"] {
         assert!(page.body.contains(message), "{message}: {}", page.body);
     }
-    // An application that wants a key takes no code, and uses up none.
+    // A service that requires a security key does not prompt for a code.
     let vault = "/cas/login?service=https://vault.example.edu/";
     let (page, _) = submit_password(&mut browser(), node, vault, CASUSER).await;
     assert_eq!(page.status, 403);

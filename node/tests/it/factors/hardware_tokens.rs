@@ -1,4 +1,4 @@
-//! Hardware tokens: from the list of the maker to a sign-in, and back.
+//! Tests the import, assignment, use and removal of hardware TOTP tokens.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ async fn import(node: &TestNode, tokens: Value) -> Value {
     response
 }
 
-/// Gives a new token to somebody.
+/// Imports a token and assigns it to `user`.
 pub(super) async fn assign_token(node: &TestNode, serial: &str, user: &str) {
     let token = token_spec(6, 30, "SHA-1");
     import(node, json!([{ "serial": serial, "token": token }])).await;
@@ -46,7 +46,7 @@ pub(super) async fn assign_token(node: &TestNode, serial: &str, user: &str) {
     assert_eq!(tokens_request(node, "/give", &form).await.0, 200);
 }
 
-/// The code that a token shows after so many seconds.
+/// Returns the code that the token displays `offset_secs` from now.
 fn token_code(node: &TestNode, spec: &Value, offset_secs: i64) -> String {
     let token: HardwareToken = serde_json::from_value(spec.clone()).unwrap();
     let now = node
@@ -149,7 +149,7 @@ async fn token_is_assigned_by_serial_alongside_other_factors() {
         verify_code(node, "casuser", &code, "again").await,
         CodeVerification::Wrong
     );
-    // The phone goes on.
+    // The authenticator app still works.
     open_account_page(node, CASUSER, Some(&mut phone)).await;
 
     let (code, response) = tokens_request(node, "/give", "serial=T0001&user=professor").await;
@@ -211,7 +211,7 @@ async fn code_is_single_use_across_token_owners() {
         verify_code(node, "casuser", &code, "first").await,
         CodeVerification::Valid
     );
-    // A proxy sends the request again.
+    // A reverse proxy retries the request.
     assert_eq!(
         verify_code(node, "casuser", &code, "first").await,
         CodeVerification::Valid
@@ -220,7 +220,7 @@ async fn code_is_single_use_across_token_owners() {
         verify_code(node, "casuser", &code, "second").await,
         CodeVerification::Wrong
     );
-    // A reset brings it back to the list, and the next person cannot use what the last one has typed.
+    // A reset unassigns the token. The next owner cannot reuse the previous owner's code.
     super::resets::reset_mfa(node, AdminCaller::Socket, "casuser").await;
     let (status, response) = tokens_request(node, "/give", "serial=T0001&user=professor").await;
     assert_eq!(status, 200, "{response}");
@@ -233,7 +233,7 @@ async fn code_is_single_use_across_token_owners() {
         verify_code(node, "professor", &next, "fourth").await,
         CodeVerification::Valid
     );
-    // Whoever had nothing else needs a pass for the next factor.
+    // A user who is left without a factor needs a bypass code to enroll again.
     let (_, result) = tokens_request(node, "/take", "serial=T0001").await;
     assert_eq!(result["needs_pass"], true, "{result}");
     let remaining = mfa_record(node, "professor");
@@ -313,7 +313,8 @@ async fn previous_release_preserves_token_but_cannot_use_it() {
     .await;
     tokens_request(node, "/give", "serial=GEZDGNBVGY3TQOJQGEZD&user=casuser").await;
     let text = serde_json::to_value(mfa_record(node, "casuser")).unwrap();
-    // These are all members that it knows of an app, and it takes Base32 alone for a secret.
+    // The previous release knows only these fields of an authenticator, and accepts only Base32
+    // secrets.
     let app = text["apps"][0].as_object().unwrap();
     let fields: BTreeSet<_> = app.keys().map(String::as_str).collect();
     assert_eq!(fields, BTreeSet::from(["id", "name", "secret", "since"]));
@@ -324,7 +325,7 @@ async fn previous_release_preserves_token_but_cannot_use_it() {
     );
     let parsed: MfaRecord = serde_json::from_value(text).unwrap();
     assert!(parsed.is_protected());
-    // The token itself is a record of nobody there.
+    // The token's own document is listed neither as a user nor as an unreadable record.
     let factors = node.sso.factors.as_ref().unwrap();
     let (users, unreadable) = factors.list_records().unwrap();
     assert_eq!((users.len(), unreadable), (1, 0));

@@ -1,4 +1,5 @@
-//! The role of the help desk: resets, passes and waits, and never with those who may do more.
+//! Tests the help desk role. It may reset MFA, issue bypass codes and clear throttles, but not for
+//! more privileged users.
 
 use castor_api::refusals::RefusalList;
 
@@ -55,7 +56,6 @@ async fn help_desk_sees_only_its_own_pages() {
     assert_eq!(mfa_record(node, "jane").totp.len(), 1, "nothing is removed");
 }
 
-/// Tries to sign in with a wrong password.
 async fn fail_login(node: &TestNode, name: &str) {
     let login = "/cas/login?service=https://portal.example.edu/home";
     let mut browser = Browser::new();
@@ -217,7 +217,7 @@ async fn help_desk_socket_serves_only_help_desk_routes() {
 
 #[tokio::test]
 async fn user_with_missing_attributes_is_treated_as_administrator() {
-    // It takes connections and says nothing.
+    // This listener accepts connections but never responds.
     let unresponsive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
         "name = \"hr\"\nurl = \"postgresql://castor@{}/hr\"\ntls = false\noptional = true\n\

@@ -1,4 +1,4 @@
-//! Apps and security keys that people have used with another server.
+//! Tests the import of TOTP secrets and security keys from another server.
 
 use serde_json::{Value, json};
 

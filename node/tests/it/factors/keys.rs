@@ -1,4 +1,4 @@
-//! Security keys on everybody's own page.
+//! Tests the management of security keys on the account page.
 
 #[expect(dead_code, reason = "the tests of the crate for keys need more of it")]
 #[path = "../../../factors/tests/webauthn/key.rs"]
@@ -27,21 +27,21 @@ async fn start_cluster(services: Vec<&'static str>) -> TestCluster {
     start_cluster_with(options).await
 }
 
-/// A key that has registered nothing yet; each number stands for another one.
+/// Returns an unregistered key whose credential id is derived from `number`.
 pub(super) fn new_key(number: u8) -> SoftAuthenticator {
     let mut key = SoftAuthenticator::new(Signer::es256());
     key.id = vec![number; 32];
     key
 }
 
-/// What a page tells the browser to ask the key.
+/// Extracts the WebAuthn options from a page.
 pub(crate) fn webauthn_options(page: &TestResponse) -> String {
     let options = between(&page.body, "data-options=\"", "\"");
     let options = options.unwrap_or_else(|| panic!("no options: {page:?}"));
     options.replace("&quot;", "\"")
 }
 
-/// Sends the answer of a key to the page that asked for one.
+/// Submits a key's registration response to the form in `prompt`.
 pub(super) async fn confirm_registration(
     browser: &mut Browser,
     node: &TestNode,
@@ -127,7 +127,7 @@ async fn mismatched_registration_response_is_rejected() {
             page.body
         );
     }
-    // The page of another session.
+    // Submit the challenge of one session from another.
     let stale_message = "you have signed in again or added another key";
     let (mut other_session, other_page) = open_account_page(node, CASUSER, None).await;
     let other_page =
@@ -144,7 +144,7 @@ async fn mismatched_registration_response_is_rejected() {
     .await;
     assert!(result.body.contains(stale_message), "{}", result.body);
     assert!(mfa_record(node, "casuser").keys.is_empty());
-    // Two windows that were both open before the first key.
+    // Both pages were opened before the first key was registered.
     for (page, message) in iter::zip(&pages[1..], ["Blue is registered", stale_message]) {
         let number = if message == stale_message { 3 } else { 2 };
         let response = new_key(number).create(&webauthn_options(page));

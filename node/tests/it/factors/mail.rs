@@ -1,4 +1,4 @@
-//! Mail to people: what has happened to their second factors, once, and without secrets.
+//! Tests the mail that notifies users of MFA events. Each event is reported once, without secrets.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::util::sites::browser;
 
 const FROM: (&str, &str) = ("mail.from", "Example University <noreply@example.edu>");
 
-/// A cluster that sends its mail to this port.
+/// Starts a cluster that sends mail to this local port.
 async fn start_with_smtp(port: u16) -> TestCluster {
     let url = format!("smtp://127.0.0.1:{port}");
     start_cluster(&[
@@ -39,7 +39,7 @@ fn subject(mail: &str) -> &str {
     between(mail, "Subject: ", "\r\n").unwrap()
 }
 
-/// Gives somebody an app at their own page, with a form that is sent twice.
+/// Enrolls a TOTP authenticator for `casuser`, submitting the confirmation twice.
 async fn enroll_via_account_page(node: &TestNode) -> TotpDevice {
     let (mut jane, page) = open_account_page(node, CASUSER, None).await;
     let setup = submit_account_form(&mut jane, node, (&page, "/app"), &[]).await;
@@ -114,7 +114,7 @@ async fn brute_force_warning_is_sent_once_per_hour() {
     let node = &cluster.nodes[0];
     enroll_totp(node, "casuser", "Phone").await;
     for number in 1..=10 {
-        // Each at a sign-in of its own, so that no page counts them.
+        // Each guess starts a new login, which avoids the per-login limit.
         let mut attacker = browser();
         let (prompt, login) = submit_password(&mut attacker, node, ACCOUNT, CASUSER).await;
         let result = submit_code(&mut attacker, node, (&prompt, &login), WRONG_CODE).await;
@@ -132,7 +132,7 @@ async fn brute_force_warning_is_sent_once_per_hour() {
     assert_eq!(mails.len(), 2, "{mails:?}");
 }
 
-/// The audit events about mail, and their texts.
+/// Returns the action and detail of each audit event about mail.
 fn mail_events(cluster: &TestCluster) -> Vec<(String, String)> {
     let text = |event: &Value, key: &str| event[key].as_str().unwrap().to_owned();
     let events = cluster.audit_events(0).into_iter();
@@ -186,7 +186,7 @@ async fn delivery_is_retried_and_failures_are_audited() {
 
 #[tokio::test]
 async fn pending_mails_are_limited_per_user() {
-    // It never answers, so the mails wait.
+    // The server never responds, so the mails stay pending.
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster = start_with_smtp(server.local_addr().unwrap().port()).await;
     let node = &cluster.nodes[0];
@@ -201,7 +201,7 @@ async fn pending_mails_are_limited_per_user() {
     assert!(detail.starts_with("codes: 5 other mails"), "{detail}");
 }
 
-/// The answer to `castor mail test`.
+/// Sends the request of `castor mail test`.
 async fn send_test_mail(node: &TestNode) -> (u16, String) {
     let operators = &node.operators;
     let (path, form) = ("/admin/v1/mail/test", "address=jane%40example.edu");

@@ -1,4 +1,5 @@
-//! Second factors: everybody's own page, the help desk, guessing, and apps that come from another server.
+//! Tests MFA: the account page, the help desk, brute-force protection, and imports from other
+//! servers.
 
 mod account;
 mod attempts;
@@ -31,7 +32,7 @@ use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 pub(crate) const CASUSER: (&str, &str) = ("casuser", "Mellon");
 const PROFESSOR: (&str, &str) = ("professor", "Chair");
 const ACCOUNT: &str = "/cas/account";
-/// Without it there are no security keys.
+/// Security keys require this setting.
 const PUBLIC_URL: (&str, &str) = ("http.public_url", "https://sso.example.edu/cas");
 
 async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
@@ -43,7 +44,7 @@ async fn start_cluster(set: &[(&'static str, &'static str)]) -> TestCluster {
     start_cluster_with(options).await
 }
 
-/// A cluster that knows all records.
+/// Starts one node and waits until its documents are in sync.
 async fn start_cluster_with(options: ClusterOptions) -> TestCluster {
     let cluster = TestCluster::start(1, options).await;
     let documents = cluster.nodes[0].documents.as_ref().unwrap();
@@ -51,7 +52,8 @@ async fn start_cluster_with(options: ClusterOptions) -> TestCluster {
     cluster
 }
 
-/// An app that shows codes. Each code is good once, and two in a row are good at any time.
+/// A simulated TOTP authenticator. Each code is valid once, and two consecutive codes are valid at
+/// any time.
 pub(crate) struct TotpDevice {
     secret: TotpSecret,
     last_step: u64,
@@ -73,7 +75,7 @@ impl TotpDevice {
     }
 }
 
-/// Registers an app for somebody.
+/// Adds a TOTP authenticator directly to the user's MFA record.
 pub(crate) async fn enroll_totp(node: &TestNode, user: &str, name: &str) -> TotpDevice {
     let factors = node.sso.factors.as_ref().unwrap();
     let secret = TotpSecret::new(&node.sso.rng.bytes());
@@ -100,7 +102,6 @@ fn mfa_record(node: &TestNode, user: &str) -> MfaRecord {
         .unwrap()
 }
 
-/// Sends a form of the login page.
 pub(crate) async fn submit_login_form(
     browser: &mut Browser,
     node: &TestNode,
@@ -113,8 +114,7 @@ pub(crate) async fn submit_login_form(
     browser.post(&node.router, login, &all).await
 }
 
-/// Opens a page as somebody who types the password on the way. The answer is what follows the password, and the address of the
-/// form.
+/// Opens `path` and submits the password. Returns the response and the URL of the login form.
 pub(crate) async fn submit_password(
     browser: &mut Browser,
     node: &TestNode,
@@ -136,7 +136,7 @@ pub(crate) async fn submit_password(
     (response, login)
 }
 
-/// Types a code into the page that asks for one.
+/// Submits a one-time code at the MFA prompt.
 pub(crate) async fn submit_code(
     browser: &mut Browser,
     node: &TestNode,
@@ -152,7 +152,7 @@ pub(crate) async fn submit_code(
     submit_login_form(browser, node, (login, page), &fields).await
 }
 
-/// Somebody who has opened their own page, with the second factor if there is one.
+/// Logs in to the account page, with a TOTP code if `phone` is given.
 async fn open_account_page(
     node: &TestNode,
     user: (&str, &str),
@@ -171,7 +171,7 @@ async fn open_account_page(
     (browser, page)
 }
 
-/// Sends the form of a page to this place below `/account`, with further fields.
+/// Submits the form that posts to `action` under `/account`, with its CSRF token and `fields`.
 async fn submit_account_form(
     browser: &mut Browser,
     node: &TestNode,

@@ -1,4 +1,4 @@
-//! Second factors belong to a person, and not to a name.
+//! Tests that second factors stay with their account when user names are changed or reassigned.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,10 +26,11 @@ use crate::util::{ClusterOptions, TestResponse};
 
 const PORTAL_LOGIN: &str = "/cas/login?service=https%3A%2F%2Fportal.example.edu%2F";
 
-/// A directory in which people can get other names. Everybody has the same password.
+/// A directory whose users can be renamed. It accepts any password.
 #[derive(Default)]
 pub(super) struct MockDirectory {
-    /// Pairs of a name and an id, which may begin with another source; an empty id is not told, and `disabled` is none.
+    /// Pairs of user name and account id. The id may have a `source:` prefix. An empty id is
+    /// reported as unknown, and `disabled` marks a disabled account.
     entries: Mutex<Vec<(&'static str, &'static str)>>,
     is_unavailable: Mutex<bool>,
 }
@@ -129,7 +130,7 @@ async fn start_cluster(
     (start_cluster_with(options).await, directory)
 }
 
-/// Somebody who has an app, and has signed in with it.
+/// Enrolls TOTP, logs in with it, and waits until the record is bound to the account id.
 async fn enroll_and_log_in(node: &TestNode, name: &'static str) -> TotpDevice {
     let mut phone = enroll_totp(node, name, "Phone").await;
     open_account_page(node, (name, PASSWORD), Some(&mut phone)).await;
@@ -145,7 +146,7 @@ async fn enroll_and_log_in(node: &TestNode, name: &'static str) -> TotpDevice {
     phone
 }
 
-/// What somebody sees at their own page after the password.
+/// Submits the password for the account page. Returns the response and the login URL.
 async fn start_account_login(node: &TestNode, name: &str) -> (TestResponse, String) {
     submit_password(&mut browser(), node, ACCOUNT, (name, PASSWORD)).await
 }
@@ -182,7 +183,8 @@ async fn totp_follows_renamed_user() {
     let (old, new) = (mfa_record(node, "doe"), mfa_record(node, "smith"));
     assert_eq!((old.totp.len(), new.totp.len()), (0, 1));
 
-    // Whoever gets the old name gets none of it, and sets up nothing as if there had been nobody.
+    // The next holder of the old name inherits no factor, and cannot enroll one without the help
+    // desk.
     directory.set(&[("smith", "1"), ("doe", "2")]);
     let (page, _) = start_account_login(node, "doe").await;
     assert_eq!(page.status, 403);
@@ -283,7 +285,8 @@ async fn reset_transfers_record_to_new_holder_of_name() {
     let refused = submit_code(&mut other, node, (&prompt, &login), &old.next_code()).await;
     assert_eq!(refused.status, 401);
 
-    // The first person comes back with another name: their factors are lost, and the password alone opens nothing.
+    // The original owner returns under a new name. Their factors are gone, but the password alone
+    // is still not enough.
     directory.set(&[("doe", "2"), ("smith", "1")]);
     let (page, _) = start_account_login(node, "smith").await;
     assert_eq!(page.status, 403, "{}", page.body);
@@ -293,7 +296,7 @@ async fn reset_transfers_record_to_new_holder_of_name() {
 async fn missing_account_ids_cause_neither_bypass_nor_lockout() {
     let (cluster, directory) = start_cluster(&[("doe", "1"), ("eve", "3")]).await;
     let node = &cluster.nodes[0];
-    // Nobody is known by an id yet, so it is as if there were none.
+    // No record is bound to an account id yet, so missing ids have no effect.
     directory.set(&[("doe", ""), ("eve", "")]);
     open_account_page(node, ("eve", PASSWORD), None).await;
     directory.set(&[("doe", "1"), ("eve", "3")]);

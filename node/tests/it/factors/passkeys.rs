@@ -1,4 +1,4 @@
-//! Passkeys: who gets in with one, and who does not.
+//! Tests the registration of passkeys and login with them.
 
 use std::sync::Arc;
 
@@ -98,13 +98,13 @@ pub(crate) async fn register_passkey(
     register_key(node, user, number, "true").await.0
 }
 
-/// What the script of a login page reads.
+/// Extracts the WebAuthn request options that the login page's script reads.
 fn request_options(page: &TestResponse) -> &str {
     let options = between(&page.body, "application/json\">", "</script>");
     options.unwrap_or_else(|| panic!("no passkey is asked for: {page:?}"))
 }
 
-/// What that script sends.
+/// Returns the form value that the login page's script would submit.
 fn sign_challenge(page: &TestResponse, key: &SoftAuthenticator) -> String {
     let date = between(&page.body, "data-date=\"", "\"").unwrap();
     format!("{date}.{}", key.get(request_options(page)))
@@ -130,7 +130,7 @@ pub(crate) async fn log_in_with_passkey(
     submit_assertion(browser, node, (login, &page), &sign_challenge(&page, key)).await
 }
 
-/// Asserts that a key gets no session, and that the page leads on.
+/// Asserts that `key` gets no session, and that the page shows `message` and the password form.
 async fn assert_rejected(node: &TestNode, key: &SoftAuthenticator, message: &str) {
     let response = log_in_with_passkey(&mut browser(), node, LOGIN, key).await;
     assert!(response.tgc().is_none(), "{response:?}");
@@ -142,7 +142,7 @@ async fn assert_rejected(node: &TestNode, key: &SoftAuthenticator, message: &str
     );
 }
 
-/// What the bank learns about whoever has this key.
+/// Logs in to the bank service with `key` and returns the validation result.
 async fn validate_bank_login(node: &TestNode, key: &SoftAuthenticator) -> Value {
     let response = log_in_with_passkey(&mut browser(), node, BANK_LOGIN, key).await;
     let ticket = response.ticket().unwrap_or_else(|| panic!("{response:?}"));
@@ -268,7 +268,7 @@ async fn assertion_is_single_use_and_bound_to_page_and_origin() {
             .tgc()
             .is_some()
     );
-    // Another date would make another claim.
+    // The timestamp is part of the single-use claim, so altering it must not allow a replay.
     let (date, rest) = text.split_once('.').unwrap();
     let date: u64 = date.parse().unwrap();
     for date in [date, date + 1, date - 3_600_000, date + 3_600_000] {
@@ -412,7 +412,7 @@ async fn removal_reset_and_setting_revoke_passkey() {
     log_in_with_passkey(&mut jane, node, LOGIN, &key).await;
     let first = jane.get(&node.router, ACCOUNT).await;
     let page = follow(&mut jane, &[&node.router], first).await;
-    // The bank needs one key.
+    // The bank service requires a key, so add another before removing the first.
     let prompt = submit_account_form(&mut jane, node, (&page, "/key"), &[]).await;
     let page = confirm_registration(
         &mut jane,
@@ -460,7 +460,7 @@ async fn security_key_becomes_passkey_only_by_opt_in() {
         page.body
     );
 
-    // A session that began with a passkey takes the leave back, and cannot give it.
+    // A session that began with a passkey can turn passwordless use off, but not on.
     let mut jane = browser();
     assert!(
         log_in_with_passkey(&mut jane, node, LOGIN, &key)

@@ -1,4 +1,5 @@
-//! People with a security key: who sees it, and what its count tells.
+//! Tests the MFA record: authenticator names, security keys, signature counters and trusted
+//! browsers.
 
 use castor_factors::webauthn::WebauthnCredential;
 use castor_sso::factors::kinds::key::SecurityKey;
@@ -11,7 +12,7 @@ use crate::util::cluster::TestNode;
 use crate::util::operators::AdminCaller;
 use crate::util::sites::{browser, open_as};
 
-/// Registers a key that has signed four times.
+/// Registers a key for `casuser` with a signature counter of 4.
 async fn add_security_key(node: &TestNode) -> WebauthnCredential {
     let credential = WebauthnCredential {
         id: "AAAA".to_owned(),

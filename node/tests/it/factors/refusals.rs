@@ -1,4 +1,5 @@
-//! What people and the help desk read when a second factor, or the password before it, was refused.
+//! Tests the messages that users and the help desk see when a password or second factor is
+//! rejected.
 
 use castor_ops::audit::RefusalReason;
 use castor_sso::factors::MfaRecord;
@@ -15,12 +16,12 @@ use crate::util::sites::{browser, hidden_field, open_as};
 use crate::util::{Browser, TestCluster, TestResponse};
 
 const ACCOUNT: &str = "/cas/account";
-/// It has the shape of a pass and of a recovery code.
+/// Has the format of a bypass code or a recovery code.
 const WRONG_LONG_CODE: &str = "ABCD-EFGH-JKLM-NPQR";
 
-/// The latest refusal of a person, as the help desk finds it.
+/// Returns the user's latest refusal, as the help desk sees it.
 async fn latest_refusal(cluster: &TestCluster, user: &str) -> Value {
-    // Waits until the events are kept.
+    // Wait until the audit events are written.
     cluster.audit_events(0);
     let operators = &cluster.nodes[0].operators;
     let path = format!("/admin/v1/refusals?user={user}&limit=1");
@@ -32,7 +33,6 @@ async fn latest_refusal(cluster: &TestCluster, user: &str) -> Value {
     response["refusals"][0].clone()
 }
 
-/// Types a code into one of the fields of the page.
 async fn submit_code_in_field(
     browser: &mut Browser,
     node: &TestNode,
@@ -49,7 +49,7 @@ async fn submit_code_in_field(
     super::submit_login_form(browser, node, (login, page), &fields).await
 }
 
-/// The field that is marked as wrong.
+/// Returns the id of the input that has `aria-invalid`.
 fn invalid_field(page: &TestResponse) -> Option<&str> {
     let (before, _) = page.body.split_once(" aria-invalid")?;
     let (_, field) = before.rsplit_once("<input id=\"")?;
@@ -172,7 +172,7 @@ async fn help_desk_finds_failed_logins_by_name_and_reference() {
     ] {
         let mut jane = browser();
         let (page, _) = submit_password(&mut jane, node, "/cas/login", (name, password)).await;
-        // Only the right password tells about the account.
+        // The account's state is disclosed only after a correct password.
         let is_disclosed = page.body.contains("Your account is disabled");
         assert_eq!(is_disclosed, name == "former", "{}", page.body);
         let refusal = latest_refusal(&cluster, name).await;

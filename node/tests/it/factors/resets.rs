@@ -1,4 +1,4 @@
-//! The help desk: who has lost a factor gets a way back, and nobody else does.
+//! Tests MFA resets, which restore access for a user who has lost a second factor.
 
 use castor_sso::factors::MfaRecord;
 use castor_sso::factors::record::ENROLLMENT_CODE_LIFETIME_MS;
@@ -34,7 +34,7 @@ async fn reset_ends_sessions_and_bypass_code_allows_enrollment() {
     let node = &cluster.nodes[0];
     let mut phone = enroll_totp(node, "casuser", "Lost").await;
     let (mut attacker, _) = open_account_page(node, CASUSER, Some(&mut phone)).await;
-    // Whoever writes the name in another way means the same person.
+    // The user name is case-insensitive.
     let response = reset_mfa(node, AdminCaller::Socket, "CASUSER").await;
     assert!(
         response["reset"] == true && response["ended"] == 1,
@@ -89,7 +89,7 @@ async fn password_alone_cannot_enroll_after_reset() {
     let node = &cluster.nodes[0];
     enroll_totp(node, "casuser", "Lost").await;
     reset_mfa(node, AdminCaller::Socket, "casuser").await;
-    // The pass was never used, and is too old.
+    // Let the bypass code expire unused.
     let factors = node.sso.factors.as_ref().unwrap();
     let expire = |record: &mut MfaRecord| {
         let bypass_code = record.enrollment_code.as_mut().unwrap();
@@ -152,7 +152,7 @@ async fn reset_needs_two_operators_if_configured() {
     );
     let after = mfa_record(node, "jane");
     assert!(after.totp.is_empty() && after.enrollment_code.is_some());
-    // Whoever loads the page again takes nothing away.
+    // Resubmitting the form keeps the bypass code valid.
     let retry = admin.post(&node.router, action, &fields).await;
     let retry = follow(&mut admin, &routers, retry).await;
     assert!(retry.body.contains("Nothing has changed now"), "{retry:?}");
@@ -211,7 +211,7 @@ async fn console_lists_factors_and_refuses_self_reset() {
     let own_path = "/cas/console/factors?user=casuser&reset=true";
     let page = admin.get(&node.router, own_path).await;
     assert!(page.body.contains("You cannot do this for yourself"));
-    // Whoever was reset is in the list, and has no factor.
+    // A user who was reset is listed, but not counted as enrolled.
     reset_mfa(node, AdminCaller::Socket, "former").await;
     let page = admin.get(&node.router, "/cas/console/factors").await;
     assert!(
@@ -260,7 +260,7 @@ async fn unknown_user_gets_no_bypass_code() {
         assert!(page.body.contains("No user has this name"), "{page:?}");
         assert!(!page.body.contains("/factors/reset"), "{page:?}");
     }
-    // The page of somebody who is there has the same form.
+    // Take the CSRF token from the form of an existing user.
     let path = "/cas/console/factors?user=professor&reset=true";
     let page = admin.get(&node.router, path).await;
     let action = "/cas/console/factors/reset";

@@ -1,4 +1,4 @@
-//! The theme of a service, on every page of its login.
+//! Tests that a service's theme applies to every page of its login.
 
 use super::{CASUSER, enroll_totp, start_cluster_with, submit_code, submit_password};
 use crate::util::ClusterOptions;

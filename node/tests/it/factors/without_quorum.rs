@@ -1,4 +1,4 @@
-//! TOTP codes and passkeys on the last node of three.
+//! Tests TOTP codes and passkeys when only one of three voters is reachable.
 
 use castor_sso::factors::CodeVerification;
 

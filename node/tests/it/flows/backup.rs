@@ -1,4 +1,4 @@
-//! A backup that is restored on a cluster that has gone on.
+//! Tests restoring a backup into a cluster that has changed since.
 
 use castor_cluster::documents::{
     DocumentChange, DocumentDescriber, DocumentRestore, Documents, Precondition, SECOND_FACTOR,
@@ -53,7 +53,7 @@ async fn restore_deletes_only_in_exact_mode() {
     }
 }
 
-/// Whoever restores has seen everything: what is overtaken then is no conflict.
+/// A restore supersedes all existing versions, so none of them is concurrent with it.
 #[tokio::test]
 async fn restored_versions_do_not_conflict() {
     let start = || {
@@ -74,7 +74,8 @@ async fn restored_versions_do_not_conflict() {
         versions: source.versions().read().iter().cloned().collect(),
         ..DocumentRestore::default()
     };
-    // Into an empty cluster, over another value, and over the same one with another history.
+    // Restore into an empty cluster, over a different value, and over the same value with a
+    // different history.
     for before in [None, Some("\"Other\""), Some("\"Three\"")] {
         if before.is_some() {
             store_setting(target, "web.title", Some("\"Before\"")).await;
@@ -89,7 +90,7 @@ async fn restored_versions_do_not_conflict() {
     }
 }
 
-/// A phone that was stolen, and removed, must not count again.
+/// A restore must not bring back an authenticator that was removed after a theft.
 #[tokio::test]
 async fn restore_does_not_change_mfa_records() {
     let options = ClusterOptions {

@@ -1,4 +1,4 @@
-//! Three nodes: any request may reach any of them.
+//! Tests that any of three nodes can serve any request.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! One-time codes: whichever nodes get them, each is used once.
+//! Tests that a one-time code is accepted once across all nodes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use castor_proto::voters::VoterSet;
 
 use crate::util::{ClusterOptions, TestCluster};
 
-/// Shorter than people know it, so that nodes that have just started vote soon.
+/// Shorter than a real TOTP step, so that newly started nodes can vote soon.
 const STEP_MS: u64 = 2_000;
 
 async fn start_cluster() -> TestCluster {
@@ -34,7 +34,6 @@ async fn start_cluster() -> TestCluster {
     cluster
 }
 
-/// Uses the present code of a credential at a node.
 async fn claim_current_code(
     cluster: &TestCluster,
     node: usize,

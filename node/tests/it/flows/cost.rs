@@ -1,7 +1,8 @@
-//! A service ticket and its validation stay within a budget of allocations and clock readings.
+//! Checks that issuing and validating a service ticket stays within a budget of allocations and
+//! clock readings.
 //!
-//! The test calls the router, so it includes its own browser and leaves out HTTP and TLS. `make bench-count` counts a whole
-//! node. Of the clocks, only that of replication is counted here.
+//! The test calls the router directly, so the counts include the test browser and exclude HTTP and
+//! TLS. Only the replication clock is counted. `make bench-count` measures a whole node.
 
 use std::alloc::System;
 use std::process::Command;
@@ -19,7 +20,8 @@ const MAX_CLOCK_READINGS: u64 = 17;
 
 #[tokio::test]
 async fn a_ticket_and_its_validation_stay_within_their_budget() {
-    // Allocations are counted for the process. nextest gives each test its own; `cargo test` does not.
+    // Allocations are counted per process. nextest runs each test in its own process, but `cargo
+    // test` does not.
     if std::env::var_os("NEXTEST").is_none() {
         let name = "flows::cost::a_ticket_and_its_validation_stay_within_their_budget";
         let mut child = Command::new(std::env::current_exe().unwrap());
@@ -38,7 +40,7 @@ async fn a_ticket_and_its_validation_stay_within_their_budget() {
     browser.log_in(&node.router, "/cas/login").await;
     let login = format!("/cas/login?service={SERVICE}");
     let (mut allocations, mut readings) = (usize::MAX, u64::MAX);
-    // Timers add to some pairs, and never subtract. So the cheapest pair has the cost of a pair.
+    // Background timers can only add to the counts, so take the minimum over all rounds.
     for _ in 0..200 {
         let (region, before) = (Region::new(ALLOCATOR), node.handle.clock().readings());
         let ticket = browser.get(&node.router, &login).await.ticket().unwrap();

@@ -1,4 +1,5 @@
-//! A request can be followed through the log and the audit record of all nodes that it reached.
+//! Tests that a request can be traced through the logs and audit events of all nodes that it
+//! reached.
 
 use castor_proto::ticket::TicketId;
 use tracing_subscriber::filter::LevelFilter;

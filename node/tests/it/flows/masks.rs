@@ -1,11 +1,12 @@
-//! Names that no source knows may be passwords. Operators find people in every spelling that the sign-in takes.
+//! Tests the masking of unknown user names, which may be passwords, and the normalization of names
+//! in operator searches.
 
 use serde_json::Value;
 
 use crate::util::operators::AdminCaller;
 use crate::util::{Browser, TestCluster};
 
-/// A password in the field for the name.
+/// A password that was entered as the user name.
 const MISPLACED_PASSWORD: &str = "Correct-Horse-7";
 
 async fn fail_login(cluster: &TestCluster, name: &str) {
@@ -22,7 +23,7 @@ async fn fail_login(cluster: &TestCluster, name: &str) {
 }
 
 async fn admin_request(cluster: &TestCluster, method: &str, path: &str, body: &str) -> Value {
-    // Only what is written can be found.
+    // Wait until the audit events are written.
     cluster.audit_events(0);
     let operators = &cluster.nodes[0].operators;
     let (code, text) = operators

@@ -1,4 +1,4 @@
-//! An operator removes a node that will not come back.
+//! Tests the removal of a permanently failed node.
 
 use castor_replication::driver::NetEvent;
 use castor_replication::engine::GossipMember;
@@ -24,7 +24,7 @@ async fn has_peer(cluster: &TestCluster, index: usize, peer_index: usize) -> boo
     status.peers.iter().any(|peer| peer.node == *name)
 }
 
-/// Three nodes, of which the last has failed and the others have noticed.
+/// Starts three nodes, disconnects the last, and reports it as dead to the others.
 async fn start_with_dead_node() -> TestCluster {
     let cluster = TestCluster::three_nodes().await;
     let failed = cluster.nodes[2].member.clone();

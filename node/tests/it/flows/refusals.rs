@@ -1,4 +1,4 @@
-//! The support desk finds out why something was refused.
+//! Tests the search by which operators find out why a request was refused.
 
 use castor_api::refusals::RefusalRecord;
 use castor_ops::audit;
@@ -9,9 +9,8 @@ use crate::util::{Browser, ClusterOptions, TestCluster};
 
 const PORTAL: &str = "https://portal.example.edu/home";
 
-/// The refusals of a node that fit a search.
 async fn search_refusals(cluster: &TestCluster, node: usize, query: &str) -> Vec<RefusalRecord> {
-    // Only what is written can be found.
+    // Wait until the audit events are written.
     cluster.audit_events(node);
     let operators = &cluster.nodes[node].operators;
     let path = format!("/admin/v1/refusals?{query}");
@@ -23,7 +22,7 @@ async fn search_refusals(cluster: &TestCluster, node: usize, query: &str) -> Vec
     serde_json::from_value(response["refusals"].take()).unwrap()
 }
 
-/// The reference on an error page.
+/// Returns the reference number shown on an error page.
 fn extract_reference(page: &str) -> &str {
     let (_, rest) = page.split_once("<code dir=\"ltr\">").unwrap();
     rest.split('<').next().unwrap()

@@ -1,4 +1,4 @@
-//! A server without a path prefix.
+//! Tests a server whose `http.prefix` is `/`.
 
 use crate::util::{Browser, ClusterOptions, TestCluster};
 

@@ -1,4 +1,4 @@
-//! The effect of the policies in service definitions on people and applications.
+//! Tests the policies in service definitions.
 
 use castor_cluster::tickets::SessionStart;
 use castor_proto::ticket::Principal;
@@ -180,7 +180,7 @@ async fn service_can_shorten_but_not_extend_session_lifetime() {
     }
 }
 
-/// A strict definition before one that covers the whole host.
+/// Strict definitions that precede one for the whole host.
 const OVERLAPPING_SERVICES: [&str; 3] = [
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 40, "name": "Admin",
     "serviceId": "^https://host\\.example\\.edu/admin/.*", "evaluationOrder": 40,
@@ -197,7 +197,8 @@ const OVERLAPPING_SERVICES: [&str; 3] = [
     "serviceId": "^https://host\\.example\\.edu/.*", "evaluationOrder": 42}"#,
 ];
 
-/// Two definitions with one particular spelling, one for another protocol, and a general one after them.
+/// Two definitions with a non-normalized URL, one for another protocol, and a wildcard that follows
+/// them.
 const LITERAL_URL_SERVICES: [&str; 4] = [
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 51, "name": "Port",
     "serviceId": "^https://port\\.example\\.edu:443/.*", "evaluationOrder": 51}"#,

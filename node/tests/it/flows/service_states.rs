@@ -1,4 +1,4 @@
-//! Nodes that drain, or cannot reach the other nodes.
+//! Tests nodes that are draining, partitioned, not ready or full.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -82,7 +82,7 @@ async fn validation_without_quorum_returns_503_with_cas_error() {
 async fn unready_node_returns_503_except_for_assets() {
     let options = ClusterOptions {
         unreachable_seeds: 1,
-        // The node waits for its silent seed until after the end of the test.
+        // The node waits for its unreachable seed for longer than the test runs.
         tune: Some(|engine| engine.bootstrap_wait = 3_600_000_000),
         ..ClusterOptions::default()
     };
@@ -117,7 +117,8 @@ async fn unready_node_returns_503_except_for_assets() {
     assert_eq!(stylesheet.status, 200, "the page can be shown");
 }
 
-/// A proxy would count a 503 as a failure of the node and ask the next one, which is full as well.
+/// A reverse proxy would treat 503 as a node failure and retry at the next node, which is also
+/// full.
 #[tokio::test]
 async fn full_registry_returns_507() {
     let options = ClusterOptions {

@@ -1,4 +1,4 @@
-//! The limit on the sessions of one person in the whole cluster.
+//! Tests the cluster-wide limit on sessions per user.
 
 use castor_cluster::tickets::SessionLimitTrigger;
 use castor_web::form;
@@ -6,7 +6,7 @@ use castor_web::form;
 use crate::util::logout_receiver::LogoutReceiver;
 use crate::util::{Browser, ClusterOptions, TestCluster};
 
-/// All applications on loopback get logout requests.
+/// Matches all services on loopback, which receive logout requests.
 const LOOPBACK: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 22,
     "name": "Loopback", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/.*", "evaluationOrder": 22}"#;
 
@@ -141,7 +141,7 @@ async fn excess_login_is_refused_until_a_session_ends() {
     let actions = cluster.audit_actions(1);
     assert!(actions.contains(&"TICKET_GRANTING_TICKET_NOT_CREATED".to_owned()));
     assert_eq!(cluster.session_limit_count(1, "refused"), 2.0);
-    // A new sign-in in the same browser is allowed, because its session replaces the old one.
+    // A new login in the same browser is allowed, because its session replaces the old one.
     let renew = format!("{PORTAL}&renew=true");
     let renewed = first.log_in(&cluster.nodes[1].router, &renew).await;
     assert!(renewed.ticket().is_some(), "{renewed:?}");
@@ -176,7 +176,8 @@ async fn login_from_new_address_replaces_pinned_session() {
     );
     assert!(cluster.is_logged_in(0, &mut roaming).await);
     assert!(!cluster.is_logged_in(0, &mut home).await, "replaced");
-    // Without the cookie, or with that of another user, the sign-in exceeds the limit.
+    // Without the cookie, the login exceeds the limit. The cookie of another user replaces no
+    // session.
     let refused = browser_at("203.0.113.8")
         .log_in(&cluster.nodes[1].router, PORTAL)
         .await;

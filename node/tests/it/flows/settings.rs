@@ -1,4 +1,4 @@
-//! Settings of the cluster that come while nodes run.
+//! Tests changes of cluster settings at runtime.
 
 use castor_replication::engine::EngineTuning;
 

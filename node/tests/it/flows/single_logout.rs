@@ -1,4 +1,4 @@
-//! Single logout over several nodes.
+//! Tests single logout across nodes.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use castor_web::form;
 use crate::util::logout_receiver::{LogoutReceiver, element_text, request_id};
 use crate::util::{Browser, ClusterOptions, TestCluster};
 
-/// All applications on loopback get back-channel logout requests, those below `/front` front-channel requests, and
-/// those below `/quiet` none.
+/// Services on loopback use back-channel logout, except those under `/front` (front-channel) and
+/// `/quiet` (none).
 const LOOPBACK: [&str; 3] = [
     r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 20, "name": "Front",
     "serviceId": "^http://127\\.0\\.0\\.1:\\d+/front.*", "evaluationOrder": 20,
@@ -40,7 +40,7 @@ fn login_path(service: &str) -> String {
 }
 
 impl TestCluster {
-    /// The sum of a metric of a node over the labels that have this value.
+    /// Sums the series of a node's counter that have a label with this value.
     fn counter(&self, node: usize, name: &str, label: &str) -> f64 {
         let families = self.nodes[node].metrics.gather();
         let family = families.iter().filter(|family| family.name() == name);
@@ -57,7 +57,7 @@ impl TestCluster {
         family.unwrap().get_metric()[0].get_gauge().get_value()
     }
 
-    /// The number of visits to applications that a node knows, in all sessions.
+    /// Returns the number of visited services in all sessions on a node.
     fn visit_count(&self, node: usize) -> usize {
         let mut visits = 0;
         let store = self.nodes[node].handle.store();
@@ -95,7 +95,7 @@ async fn logout_owner_notifies_each_service_once_with_newest_ticket() {
             .get(&a.router, &login_path(&wiki.url("/x?first")))
             .await,
     );
-    // Waits, so that the clock of the other node gives the second visit a later time.
+    // Wait, so that the other node gives the second visit a later timestamp.
     cluster
         .wait_until("the other node has the first visit", || {
             cluster.visit_count(1) == 1
@@ -133,7 +133,7 @@ async fn logout_owner_notifies_each_service_once_with_newest_ticket() {
     assert_eq!(cluster.last_action(2).0, "LOGOUT_SUCCESS");
     assert!(cluster.last_action(2).1.ends_with(": 2 told"));
     assert_eq!(cluster.counter(2, "castor_slo_requests_total", "told"), 2.0);
-    // A second sign-out sends no further requests, on any node.
+    // A second logout sends no further requests from any node.
     browser.get(&a.router, "/cas/logout").await;
     for node in 0..3 {
         let waiting = || cluster.gauge(node, "castor_slo_sessions_waiting");
@@ -156,7 +156,7 @@ async fn logout_completes_after_client_disconnects() {
     let mut browser = Browser::new();
     browser.log_in(&owner.router, "/cas/login").await;
     browser.get(&owner.router, &login_path(&app.url("/"))).await;
-    // The answer to the logout waits for this node.
+    // The logout response waits for the unreachable node.
     cluster.net.cut(&owner.member, &unreachable.member);
     let response = browser.get(&owner.router, "/cas/logout");
     let response = tokio::time::timeout(Duration::from_millis(100), response).await;
@@ -243,7 +243,7 @@ async fn rejected_logout_request_is_audited() {
 async fn peer_takes_over_when_logout_owner_dies() {
     let cluster = start_cluster(3, vec![("outbound.timeout", "2m")]).await;
     let app = LogoutReceiver::start().await;
-    // The application gives no answer, so the first node does not know whether it accepted the request.
+    // The service does not respond, so the first node cannot know whether the request was accepted.
     app.queue_statuses(&[0]);
     let mut browser = Browser::new();
     browser.log_in(&cluster.nodes[0].router, "/cas/login").await;
@@ -341,7 +341,7 @@ async fn front_channel_logout_goes_through_browser() {
         1.0
     );
 
-    // Without a front-channel application, the browser is redirected at once.
+    // Without a front-channel service, the browser is redirected immediately.
     let next = browser.get(router, "/cas/logout").await;
     assert_eq!(
         (next.status.as_u16(), next.header("location")),
@@ -365,7 +365,7 @@ async fn login_of_another_user_triggers_single_logout() {
         .await
         .ticket()
         .unwrap();
-    // The same user signs in again, and the new session takes over the applications.
+    // The same user logs in again, and the new session inherits the visited services.
     browser
         .log_in(
             router,
@@ -376,7 +376,7 @@ async fn login_of_another_user_triggers_single_logout() {
         cluster.counter(0, "castor_slo_sessions_total", "replaced"),
         0.0
     );
-    // Another user signs in.
+    // Another user logs in.
     let page = browser.get(router, "/cas/login?renew=true").await;
     let execution = page.execution();
     let fields = [
@@ -457,7 +457,7 @@ async fn nothing_is_sent_if_disabled_or_wildcard_matches_private_address() {
         browser.get(router, "/cas/logout").await;
         let ended = "TICKET_GRANTING_TICKET_DESTROYED".to_owned();
         assert!(cluster.audit_actions(0).contains(&ended));
-        // The requests start before the page is answered, so the counter is final here.
+        // Single logout starts before the page is returned, so the counter is final here.
         let sessions = cluster.counter(0, "castor_slo_sessions_total", "logout");
         assert_eq!(sessions, started);
         cluster
@@ -635,7 +635,7 @@ async fn logout_page_warns_only_about_unconfirmed_services() {
         is_confirmed
     };
     assert!(is_confirmed(None, 200).await);
-    // On a busy machine an answer can come too late for the page.
+    // On a busy machine, the service's response can arrive after the page is rendered.
     let mut was_confirmed = false;
     for _ in 0..5 {
         was_confirmed = was_confirmed || is_confirmed(Some("/"), 200).await;

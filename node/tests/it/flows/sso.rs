@@ -1,4 +1,4 @@
-//! One user and several applications on one node.
+//! Tests SSO sessions on one node.
 
 use crate::util::{Browser, TestCluster};
 

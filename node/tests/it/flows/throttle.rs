@@ -1,4 +1,4 @@
-//! The throttle on the replica of a real node.
+//! Tests the login throttle with real replication.
 
 use std::net::IpAddr;
 use std::sync::Barrier;
@@ -232,7 +232,7 @@ async fn operator_sees_only_existing_names_and_clears_counters() {
     let remaining = throttle.list_counters(&ThrottleFilter::default());
     assert_eq!(remaining.len(), 2);
     assert!(remaining.iter().all(|c| c.user.is_none()));
-    // Counters contain no names, whatever the person typed.
+    // The replicated counters never contain the entered name.
     let counters = cluster.nodes[0].handle.store().failures().counters();
     assert!(!counters.is_empty() && !format!("{counters:?}").contains("typed"));
 }
@@ -310,7 +310,7 @@ async fn domain_is_stripped_for_login_throttle_and_audit() {
         .iter()
         .filter(|e| e["action"] == "AUTHENTICATION_FAILED");
     let users: Vec<&str> = refused.filter_map(|e| e["who"].as_str()).collect();
-    // Nobody has the first name, so it may be a password.
+    // The first name is unknown, so it may be a password.
     assert!(users[0].starts_with("masked:"), "{events:?}");
     assert_eq!(users[1..], ["casuser", "casuser"], "{events:?}");
 }

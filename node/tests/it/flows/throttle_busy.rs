@@ -1,4 +1,4 @@
-//! Failed sign-ins while replication is busy, and after it has stopped.
+//! Tests failed logins while replication is busy and after it has stopped.
 
 use std::net::IpAddr;
 use std::task::{Context, Poll, Waker};
@@ -57,7 +57,7 @@ fn runtime() -> Runtime {
         .unwrap()
 }
 
-/// A node with two failures whose event loop has ended.
+/// Returns a node that has two failure counters and whose event loop has ended.
 fn stopped_cluster() -> TestCluster {
     let runtime = runtime();
     let cluster = runtime.block_on(async {

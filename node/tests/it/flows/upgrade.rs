@@ -1,4 +1,4 @@
-//! An operator finishes the upgrade of the cluster.
+//! Tests finishing a rolling upgrade.
 
 use castor_proto::version::CURRENT;
 use castor_replication::driver::NetEvent;
@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::util::TestCluster;
 use crate::util::operators::AdminCaller;
 
-/// The upgrade state of a node, and its answer when an operator finishes the upgrade.
+/// Asks the first node to finish the upgrade. Returns the previous upgrade state, and the status
+/// and body of the response.
 async fn finish_upgrade(cluster: &TestCluster) -> (String, u16, Value) {
     let operators = &cluster.nodes[0].operators;
     let status = operators.request(AdminCaller::Socket, "GET", "/admin/v1/status", "");
@@ -22,7 +23,7 @@ async fn finish_upgrade(cluster: &TestCluster) -> (String, u16, Value) {
     (state, code, serde_json::from_str(&response).unwrap())
 }
 
-/// Tells the first node the wire versions of the others.
+/// Reports the wire versions of its peers to the first node.
 async fn gossip_wire_versions(cluster: &TestCluster, wire: [u16; 2]) {
     let others = cluster.nodes[1..].iter().zip(wire);
     let others = others.map(|(node, wire)| GossipMember {

@@ -1,4 +1,4 @@
-//! The parts of the rules that do not depend on the login method.
+//! Tests the parts of the gate's rules that do not depend on the login method.
 
 use std::time::Duration;
 
@@ -258,7 +258,7 @@ async fn edit_keeps_tokens_and_disabled_client_is_refused() {
         ""
     );
 
-    // A node that restarts has only the document.
+    // The revocation must be stored in a document to survive a restart.
     let has_revocation = |node: &TestNode| {
         let versions = node.documents.as_ref().unwrap().versions().read();
         versions

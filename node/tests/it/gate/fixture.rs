@@ -1,4 +1,5 @@
-//! Three nodes, their directory, their IdPs, Duo, and a service for each protocol.
+//! The fixture of the gate tests: three nodes, an LDAP server, external IdPs, Duo, and services for
+//! each protocol.
 
 use std::cell::Cell;
 
@@ -27,10 +28,10 @@ pub(super) const API_CLIENT: &str = "api";
 /// The CAS service that gets proxy-granting tickets.
 pub(super) const PROXY_SERVICE_URL: &str = "https://proxy.example.edu/";
 
-/// Each stands for three services: one for CAS, one for SAML 2 and one for OIDC.
+/// Each variant is registered three times: for CAS, SAML 2 and OIDC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TestService {
-    /// Admits everybody.
+    /// Admits all users.
     Open,
     /// Requires the group `staff`, and rejects the group `guests`.
     Staff,
@@ -43,7 +44,7 @@ pub(super) enum TestService {
 impl TestService {
     const ALL: [Self; 4] = [Self::Open, Self::Staff, Self::Mfa, Self::Finance];
 
-    /// Its client id, and the first label of its host.
+    /// Returns the client id, which is also the first label of the host name.
     pub(super) fn name(self) -> &'static str {
         ["open", "staff", "strict", "finance"][self as usize]
     }
@@ -77,7 +78,7 @@ impl TestService {
         rules
     }
 
-    /// The definition of its OIDC client.
+    /// Returns the definition of the OIDC client.
     pub(super) fn client(self) -> Value {
         let mut client = merge(
             self.policies(),
@@ -97,7 +98,7 @@ impl TestService {
     }
 }
 
-/// The members of both objects; the second wins.
+/// Merges two JSON objects. `second` takes precedence.
 pub(super) fn merge(mut first: Value, second: Value) -> Value {
     let members = second.as_object().unwrap().clone();
     first.as_object_mut().unwrap().extend(members);
@@ -210,7 +211,7 @@ impl GateFixture {
         fixture
     }
 
-    /// The same with a login hook, which may add the attribute `room`.
+    /// Starts the fixture with a login hook that may add the attribute `room`.
     pub(super) async fn start_with_hook() -> (Self, MockHook) {
         let hook = MockHook::start().await;
         let options = ClusterOptions {
@@ -268,12 +269,12 @@ impl GateFixture {
         &self.upstream.cluster.nodes
     }
 
-    /// Another node at each call, as behind a reverse proxy.
+    /// Returns the nodes in turn, as a load balancer would.
     pub(super) fn node(&self) -> &TestNode {
         &self.nodes()[self.round_robin.replace(self.round_robin.get() + 1) % self.nodes().len()]
     }
 
-    /// Changes a setting on all nodes, beyond its permitted range too.
+    /// Changes the configuration of all nodes without validating it.
     pub(super) fn configure(&self, change: impl Fn(&mut Config)) {
         self.nodes()
             .iter()
@@ -326,7 +327,7 @@ impl GateFixture {
             precondition: Precondition::Any,
         };
         let node = &self.nodes()[0];
-        // A node is unready for a moment after the test has blocked their common thread.
+        // A node is briefly not ready after the test has blocked the thread that they share.
         wait_until("the node is ready", || {
             node.handle.readiness() == Readiness::Ready
         })
@@ -335,13 +336,13 @@ impl GateFixture {
         documents.commit(vec![change], "ada").await.unwrap();
     }
 
-    /// How many audit events of all nodes contain a text.
+    /// Counts the occurrences of `text` in the audit logs of all nodes.
     pub(super) fn count_events(&self, text: &str) -> usize {
         let logs = (0..self.nodes().len()).map(|node| self.upstream.cluster.audit_text(node));
         logs.map(|log| log.matches(text).count()).sum()
     }
 
-    /// Waits until ticket time has advanced by more than this.
+    /// Waits until ticket time has advanced by more than `milliseconds`.
     pub(super) async fn wait_ms(&self, milliseconds: u64) {
         let deadline = self.nodes()[0].tickets.now() + milliseconds;
         let has_passed = |node: &TestNode| node.tickets.now() > deadline;

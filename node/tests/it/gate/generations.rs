@@ -1,4 +1,5 @@
-//! Rule 7 holds whatever the nodes observe: their ticket times differ, and a node may miss a version.
+//! Tests that disabling a service revokes its tokens (rule 7), even if ticket times differ or a
+//! node misses a version.
 
 use castor_cluster::documents::{
     DocumentChange, DocumentRestore, Precondition, SERVICE, list_revocations,
@@ -18,7 +19,7 @@ const OUTPUTS: [Output; 4] = [
     Output::ClientCredentials,
 ];
 
-/// Each node dates what it observes this far in the past.
+/// Starts nodes that backdate the service changes they observe by `lag_ms`.
 async fn start_with_lag(lag_ms: u64) -> GateFixture {
     let fixture = GateFixture::start().await;
     for node in fixture.nodes() {
@@ -104,7 +105,7 @@ async fn edit_revokes_nothing() {
 async fn disabling_version_revokes_tokens_by_itself() {
     let fixture = start_with_lag(u64::MAX).await;
     let (client, proxy) = (TestService::Open.client(), proxy_service());
-    // By a node whose clock is ahead.
+    // Issued by a node whose clock is ahead.
     let issued_at = fixture.nodes()[0].tickets.now() + 1_000;
     fixture.disable(&client).await;
     fixture.delete(&proxy).await;
@@ -120,7 +121,7 @@ async fn enabling_revokes_tokens_issued_while_disabled() {
     plain.as_object_mut().unwrap().remove("proxyPolicy");
     fixture.disable(&client).await;
     fixture.disable(&proxy).await;
-    // A partitioned node goes on issuing tickets.
+    // A partitioned node keeps issuing tickets.
     fixture.wait_ms(1_100).await;
     let issued_at = fixture.nodes()[0].tickets.now();
     fixture.wait_ms(1_100).await;

@@ -72,7 +72,7 @@ pub(super) fn allow() -> Value {
     json!({ "result": "allow" })
 }
 
-/// Interrupts at this event until the user returns.
+/// Makes the hook interrupt at `event`, and allow the login when it resumes.
 pub(super) fn interrupt_at(hook: &MockHook, event: &'static str, page: Value) {
     hook.set_handler(move |request| {
         let is_due = request["event"] == event && request["resumed"].is_null();
@@ -96,7 +96,7 @@ async fn validate(
         .body
 }
 
-/// Sends the form of a page.
+/// Submits the form of `page`.
 async fn submit(
     user: &mut Browser,
     cluster: &TestCluster,
@@ -293,7 +293,7 @@ async fn terms_precede_first_ticket_and_deny_rest_clients() {
         403
     );
 
-    // Without a session the terms come before it, and a logout ends the login that waits.
+    // The terms are shown before a session is created, and a logout cancels the pending login.
     let mut other = browser();
     let page = other.log_in(router, LOGIN).await;
     assert!(page.tgc().is_none(), "{page:?}");
@@ -401,7 +401,7 @@ async fn hook_can_deny_each_output_after_login() {
         }
     }
 
-    // A node that does not know the hook would grant roles for its attributes.
+    // A node without hook support would grant roles based on the hook's attributes.
     fixture.configure(|config| config.hook.services.clear());
     for is_known in [true, false] {
         if !is_known {
@@ -489,7 +489,7 @@ async fn hook_is_called_again_after_new_login_or_mfa_expiry() {
     hook.set_response(allow());
     other.log_in(&node.router, "/cas/login").await;
     assert!(other.get(&node.router, LOGIN).await.ticket().is_some());
-    // The visit must not have the millisecond of the next session.
+    // The visit and the next session must have different timestamps.
     tokio::time::sleep(Duration::from_millis(5)).await;
     let renew = format!("{LIBRARY_LOGIN}&renew=true");
     assert!(other.log_in(&node.router, &renew).await.ticket().is_some());

@@ -17,7 +17,7 @@ use crate::util::sites::{browser, hidden_field};
 use crate::util::slapd::PASSWORD;
 use crate::util::{Browser, TestResponse};
 
-/// What a user has in the directory.
+/// A user's attributes in the LDAP directory.
 pub(super) struct DirectoryEntry {
     pub(super) mail: Option<&'static str>,
     pub(super) groups: Vec<String>,
@@ -61,7 +61,7 @@ pub(super) struct TestUser {
     pub(super) browser: Browser,
     /// The path of the REST session.
     pub(super) rest_session: String,
-    /// Further claims of the OIDC IdP.
+    /// Additional claims from the OIDC IdP.
     pub(super) claims: Value,
     pub(super) phone: Option<TotpDevice>,
     key: Option<SoftAuthenticator>,
@@ -71,7 +71,7 @@ pub(super) struct TestUser {
 }
 
 impl TestUser {
-    /// The login page of a service that asks for this user's second factor.
+    /// Returns the login path for a service that requires MFA if this user's login method has it.
     pub(super) fn login_page(&self) -> String {
         let service = match self.login.mfa() {
             MfaVerifier::None => TestService::Open,
@@ -147,7 +147,7 @@ impl GateFixture {
             .await
     }
 
-    /// A new account that has logged in.
+    /// Creates an account and logs in to it.
     pub(super) async fn log_in(
         &self,
         prefix: &str,
@@ -160,7 +160,7 @@ impl GateFixture {
         user
     }
 
-    /// Goes as far as the page after the password, if the method has one.
+    /// Submits the password if the login method has a second step.
     pub(super) async fn begin_login(&self, user: &mut TestUser) {
         if matches!(
             user.login,
@@ -184,7 +184,7 @@ impl GateFixture {
                     .header("location")
                     .replace("https://sso.example.edu", "");
             }
-            // The output sends the password.
+            // With ECP, the password is sent with each request for an assertion.
             Login::Ecp => {}
             Login::RememberMe => {
                 let form = user.browser.get(&node.router, &path).await;
@@ -253,7 +253,7 @@ impl GateFixture {
         }
     }
 
-    /// Logs in again, as a service with `renew` asks for it.
+    /// Logs in again with `renew=true`.
     pub(super) async fn reauthenticate(&self, user: &mut TestUser) {
         let before = user.browser.cookies["TGC"].clone();
         let (node, path) = (self.node(), format!("{}&renew=true", user.login_page()));
@@ -267,7 +267,7 @@ impl GateFixture {
                 Login::Totp | Login::Key | Login::BypassCode | Login::Duo => {
                     self.finish_login(user).await
                 }
-                // These users have no factor of their own, so Castor asks Duo.
+                // These users have no local factor, so Castor redirects to Duo.
                 Login::Oidc | Login::Saml => {
                     let callback = self.duo.allow(user.page.as_ref().unwrap());
                     user.browser.get(&node.router, &callback).await;
@@ -294,7 +294,7 @@ impl GateFixture {
         self.send_form(user, "factor", fields).await;
     }
 
-    /// Answers the page at which the login waits.
+    /// Submits the form of the pending login.
     pub(super) async fn send_form(
         &self,
         user: &mut TestUser,

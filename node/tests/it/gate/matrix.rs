@@ -1,4 +1,5 @@
-//! One test for each rule. It tries every cell that applies, and lists those that fail.
+//! Has one test per rule. Each tries every applicable cell, a pair of login method and output, and
+//! lists those that fail.
 
 use std::time::Duration;
 
@@ -17,17 +18,16 @@ use crate::util::Browser;
 use crate::util::operators::AdminCaller;
 use crate::util::slapd::PASSWORD;
 
-/// How each protocol says that a second factor was verified.
+/// The strings by which the protocols indicate MFA.
 pub(super) const MFA_MARKERS: [&str; 3] = ["mfa-", "profile/mfa", "\"mfa\""];
 
-/// The results of one rule.
 struct RuleResults {
     rule: Rule,
     tried: usize,
     failed: Vec<String>,
 }
 
-/// A user who has logged in, and the credentials of the outputs.
+/// A logged-in user with a credential for each output.
 type MatrixRow = (TestUser, Vec<PreparedOutput>);
 
 impl RuleResults {
@@ -56,7 +56,7 @@ impl RuleResults {
             let grant = fixture
                 .prepare_output(&mut user, output, TestService::Open)
                 .await;
-            // Otherwise a cell that expects a refusal would pass for no reason.
+            // Otherwise a cell that expects a denial would pass vacuously.
             let is_available =
                 grant.credential.is_some() || fixture.redeem(&mut user, &grant).await.is_granted();
             assert!(is_available, "{login:?} does not get {output:?}");
@@ -349,7 +349,7 @@ async fn rule_09_help_desk_cannot_act_on_administrator() {
         let outcome = fixture
             .try_output(&mut user, Output::Console, TestService::Open)
             .await;
-        // A session without the role must not hide it.
+        // A later session without the role must not make the user look unprivileged.
         user.browser
             .get(&fixture.node().router, "/cas/logout")
             .await;

@@ -1,6 +1,8 @@
-//! The gate: every rule, for every login method and every output, on three nodes with a real LDAP server.
+//! Tests every rule of the gate for every login method and output, on three nodes with a real LDAP
+//! server.
 //!
-//! `table` says which cells apply, `matrix` tests them, and `cases` has what does not depend on the login method.
+//! `table` defines which combinations apply, and `matrix` tests them. `cases` has the tests that do
+//! not depend on the login method.
 
 mod cases;
 mod fixture;

@@ -1,4 +1,5 @@
-//! Gets each output in two steps: first the credential that a service keeps, later what it learns with it.
+//! Obtains each output in two steps: first the credential that a service keeps, then the data that
+//! it is redeemed for.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -24,12 +25,12 @@ const DEVICE_PAGE: &str = "/cas/oauth2.0/device";
 /// The services do not permit `phone` at first.
 pub(super) const SCOPES: &str = "openid email phone";
 
-/// What a service has learned.
+/// The result of redeeming a credential, with the released data if access was granted.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AccessOutcome {
     Granted(String),
     Denied,
-    /// It is told to try again.
+    /// The service should retry.
     Unavailable,
 }
 
@@ -38,7 +39,7 @@ impl AccessOutcome {
         matches!(self, Self::Granted(_))
     }
 
-    /// Whether it is granted, and contains none of these.
+    /// Returns whether access is granted and the released data contains none of `texts`.
     pub(super) fn is_granted_without(&self, texts: &[&str]) -> bool {
         matches!(self, Self::Granted(body) if !texts.iter().any(|text| body.contains(text)))
     }
@@ -61,7 +62,7 @@ impl AccessOutcome {
         )
     }
 
-    /// The scopes, and the claims of the ID token.
+    /// Uses the scopes and the ID token's claims as the released data.
     fn from_token_response(response: &TestResponse) -> Self {
         let claims = json_field(response, "id_token").map(|token| {
             let claims = URL_SAFE_NO_PAD
@@ -73,7 +74,8 @@ impl AccessOutcome {
     }
 }
 
-/// The credential of an output; `None` if it was refused, or the output needs none.
+/// An output that is ready to be redeemed. `credential` is `None` if it was refused or the output
+/// needs none.
 pub(super) struct PreparedOutput {
     pub(super) output: Output,
     service: TestService,
@@ -227,7 +229,7 @@ impl GateFixture {
         }
     }
 
-    /// Both steps at once.
+    /// Obtains a credential and redeems it immediately.
     pub(super) async fn try_output(
         &self,
         user: &mut TestUser,

@@ -1,4 +1,5 @@
-//! A pending login belongs to its user, and a proxy's retries do not multiply calls.
+//! Tests the revocation and limits of pending logins, and that reverse proxy retries cause no extra
+//! backend calls.
 
 use castor_proto::ticket::TicketKind;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ fn assert_ticket(user: &TestUser) {
     assert!(page.ticket().is_some(), "{}: {page:?}", user.name);
 }
 
-/// The sum of a counter over these nodes and all labels.
+/// Sums a counter over `nodes` and all labels.
 fn sum_counter(nodes: &[TestNode], name: &str) -> f64 {
     let families = nodes.iter().flat_map(|node| node.metrics.gather());
     let metrics = families
@@ -46,7 +47,7 @@ fn sum_counter(nodes: &[TestNode], name: &str) -> f64 {
 
 async fn start_fixture() -> (GateFixture, MockHook) {
     let (fixture, hook) = GateFixture::start_with_hook().await;
-    // The offer of a passkey would come before the ticket.
+    // Otherwise the passkey offer would appear before the ticket.
     fixture.configure(|config| config.passkeys.allowed.clear());
     interrupt_at(&hook, "login", terms());
     (fixture, hook)
@@ -205,7 +206,7 @@ async fn sealed_login_stays_revoked_after_cluster_restart() {
     let mut user = fixture
         .enroll("user", Login::Totp, &DirectoryEntry::operator())
         .await;
-    // A login that could go to Duo is stored.
+    // With Duo available, the pending login would be stored instead of sealed.
     fixture.configure(|config| config.factors.duo.host = None);
     wait_until("logins are sealed", || {
         fixture
@@ -217,7 +218,7 @@ async fn sealed_login_stays_revoked_after_cluster_restart() {
     fixture.begin_login(&mut user).await;
     fixture.end_sessions(&format!("user={}", user.name)).await;
 
-    // What a restart of all nodes does.
+    // Drop all tickets, as a restart of all nodes does.
     for store in fixture.nodes().iter().map(|node| node.handle.store()) {
         for key in (0..=u8::MAX).flat_map(|shard| store.keys_in(shard)) {
             store.inject_loss(&key);
@@ -272,7 +273,7 @@ async fn pending_logins_are_limited_per_user() {
     );
 }
 
-/// A client behind a proxy that repeats requests.
+/// Returns a browser behind a reverse proxy that retries requests.
 fn behind_proxy() -> Browser {
     browser()
         .with_header("castor-request-id", "0123456789abcdef0123456789abcdef")

@@ -1,5 +1,5 @@
-//! Which rule applies to which login method and output. The matches have no wildcards, so a new variant does not compile
-//! until its cells are filled.
+//! Defines which rule applies to which login method and output. The matches have no wildcards, so a
+//! new variant does not compile until its cells are defined.
 
 use std::fmt::Write as _;
 
@@ -73,7 +73,7 @@ axis!(Rule {
     PendingLogin = "14",
 });
 
-/// Why a cell does not apply; `None` if it does.
+/// The reason why a rule does not apply, or `None` if it does.
 type Exception = Option<&'static str>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -252,7 +252,7 @@ impl Rule {
     }
 }
 
-/// One row for each reason.
+/// Writes one table row per reason.
 fn write_rows(
     table: &mut String,
     rule: &str,

@@ -1,4 +1,4 @@
-//! What APIs and gateways need of access tokens, and what applications need of claims.
+//! Tests the access tokens that APIs and gateways consume, and commonly required claims.
 
 use castor_oidc::jws::{self, JwtKind};
 use serde_json::{Map, Value, json};
@@ -70,7 +70,7 @@ async fn jwt_access_token_is_accepted_and_revocable() {
         post_as_client(&fixture, "/cas/oidc/introspect", ("token", token)).await["jti"],
         claims["jti"]
     );
-    // Neither kind of token passes for the other.
+    // Access tokens and ID tokens are not interchangeable.
     assert!(jws::verify(token, JwtKind::IdToken, &fixture.jwks(0).await).is_err());
     assert_eq!(
         fixture

@@ -1,4 +1,4 @@
-//! What apps on phones and in browsers need.
+//! Tests the features that native and browser-based apps need.
 
 use axum::http::Method;
 use serde_json::json;
@@ -96,7 +96,7 @@ async fn preflight_allows_requested_headers() {
 async fn select_account_offers_current_and_other_account() {
     let fixture = OidcFixture::with_notes(json!({})).await;
     let (mut browser, select_account) = (Browser::new(), [("prompt", "select_account")]);
-    // Without a session, the login page is the choice.
+    // Without a session, only the login page is shown.
     assert!(
         fixture
             .log_in(&mut browser, NOTES, &select_account)

@@ -1,4 +1,4 @@
-//! Which claims about a person an application gets, and where.
+//! Tests which claims a client receives in the ID token and from userinfo.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ const JANE_CLAIMS: [&str; 6] = [
     "preferred_username",
 ];
 
-/// [`NOTES`] may have all scopes of the standard. [`WIKI`] may have `email`.
+/// Starts a node that permits all standard scopes for [`NOTES`], and `email` for [`WIKI`].
 async fn start_fixture() -> OidcFixture {
     let define = |id: u32, client: TestClient, scopes: &[&str]| {
         let definition = json!({
@@ -42,7 +42,7 @@ impl OidcFixture {
             .await
     }
 
-    /// The names of the claims about Jane in the `id_token`, and in userinfo.
+    /// Returns the names of Jane's claims in the ID token and in userinfo.
     async fn released_claims(&self, tokens: &Value) -> [String; 2] {
         let id_token = Value::from(self.verify_id_token(0, tokens).await);
         let userinfo = expect_success(&self.userinfo(0, json_str(tokens, "access_token")).await);

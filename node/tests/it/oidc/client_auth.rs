@@ -1,4 +1,4 @@
-//! How an application proves who it is.
+//! Tests client authentication.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::fixture::{
 use crate::util::Browser;
 
 const ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
-/// Removes the usual proof from the body.
+/// Removes the client secret from the request body.
 const NO_SECRET: [(&str, &str); 1] = [("client_secret", "")];
 
 fn with_basic_auth(secret: &str) -> Browser {
@@ -60,7 +60,7 @@ async fn wrong_secret_does_not_consume_code() {
     expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
 }
 
-/// Signs what a client says about itself.
+/// Signs a `private_key_jwt` assertion.
 fn client_assertion(fixture: &OidcFixture, jti: &str, audience: &str) -> String {
     let now = fixture.cluster.nodes[0].tickets.date_now() / 1000;
     let id = SIGNER.client_id;
@@ -72,7 +72,8 @@ fn client_assertion(fixture: &OidcFixture, jti: &str, audience: &str) -> String 
     sign(JwtKind::ClientAssertion, claims, &key.kid, &key.key).unwrap()
 }
 
-/// Waits until the nodes can decide who uses a value. Before that they know too little about each other's clocks.
+/// Waits until the nodes can decide single-use claims, for which they must know each other's
+/// clocks.
 async fn wait_for_quorum(fixture: &OidcFixture) {
     let tickets = &fixture.cluster.nodes[0].tickets;
     let begin = tickets.date_now();

@@ -1,4 +1,4 @@
-//! Tokens that an application gets for itself.
+//! Tests the client credentials grant.
 
 use axum::http::StatusCode;
 use castor_services::RegisteredService;
@@ -23,7 +23,7 @@ impl OidcFixture {
             .await
     }
 
-    /// What another application learns about a token, at the last node.
+    /// Introspects `token` at the last node, as a different client.
     async fn introspect(&self, token: &str) -> Value {
         let fields = [
             ("client_id", NOTES.client_id),

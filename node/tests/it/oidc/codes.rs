@@ -1,4 +1,5 @@
-//! Codes: each is good once, at every node, and for the program that asked for it.
+//! Tests that an authorization code is redeemable once, at any node, and only by the client that
+//! requested it.
 
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ use super::fixture::{
 use crate::util::Browser;
 
 impl OidcFixture {
-    /// Asserts that no node accepts the tokens of this answer.
+    /// Asserts that no node accepts the access token or the refresh token in `tokens`.
     pub(super) async fn assert_revoked(&self, tokens: &Value) {
         for node in 0..self.cluster.nodes.len() {
             let response = self.userinfo(node, json_str(tokens, "access_token")).await;
@@ -114,7 +115,7 @@ async fn code_is_bound_to_client_and_redirect_uri() {
     let token_params = [("redirect_uri", NOTES.redirect_uri)];
     let response = fixture.redeem(0, WIKI, &code, &token_params).await;
     assert_oauth_error(&response, 400, "invalid_grant");
-    // The other client has used nothing up.
+    // The other client's attempt has not consumed the code.
     expect_success(&fixture.redeem(0, NOTES, &code, &[]).await);
     for uri in ["https://notes.example.edu/other", ""] {
         let code = fixture.obtain_code(NOTES, &[]).await;

@@ -1,4 +1,4 @@
-//! What people are asked before an application learns anything about them, and what becomes of their answers.
+//! Tests the consent page, and the storage and revocation of consents.
 
 use castor_sso::consents::ServiceConsent;
 use castor_user::{AccountId, UserName};
@@ -11,13 +11,13 @@ use super::fixture::{
 use crate::util::sites::{browser, follow, hidden_field, open_as};
 use crate::util::{Browser, ClusterOptions, TestResponse};
 
-/// Its definition does not say that nobody is asked.
+/// A client that requires consent.
 const DIARY: TestClient = TestClient {
     client_id: "diary",
     redirect_uri: "https://diary.example.edu/cb",
     secret: "Diary4715Secret",
 };
-/// The same, and it wants the password each time.
+/// A client that requires consent and has SSO disabled.
 const VAULT: TestClient = TestClient {
     client_id: "vault",
     redirect_uri: "https://vault.example.edu/cb",
@@ -26,7 +26,7 @@ const VAULT: TestClient = TestClient {
 const LOGIN: &str = "/cas/login";
 const ACCOUNT: &str = "/cas/account";
 
-/// A node that remembers answers.
+/// Starts a node that stores consents.
 async fn start_fixture() -> OidcFixture {
     let definition = json!({
         "@class": "org.apereo.cas.services.OidcRegisteredService",
@@ -59,12 +59,11 @@ async fn start_fixture() -> OidcFixture {
 }
 
 impl OidcFixture {
-    /// What somebody sees who has a session.
     async fn authorize_diary(&self, browser: &mut Browser, extra: &[(&str, &str)]) -> TestResponse {
         self.authorize(browser, &authorize_url(DIARY, extra)).await
     }
 
-    /// Sends the form of the page with this event.
+    /// Submits the form whose `_eventId` is `event`.
     async fn submit_consent(
         &self,
         browser: &mut Browser,
@@ -80,7 +79,7 @@ impl OidcFixture {
     }
 }
 
-/// Where a form goes, and its fields.
+/// Asserts that `page` is the consent page. Returns the action and fields of the form for `event`.
 fn expect_consent_form(page: &TestResponse, event: &str) -> (String, Params) {
     let is_consent_page = page.body.contains("Do you allow this?");
     assert!(is_consent_page, "{page:?}");
@@ -142,7 +141,7 @@ async fn consent_page_lists_released_claims_and_is_shown_once() {
     let claims = fixture.verify_id_token(0, &tokens).await;
     assert_eq!(claims["email"], "casuser@example.edu");
 
-    // In another browser, and with a scope less.
+    // The consent also applies in another browser and to fewer scopes.
     let mut other_browser = Browser::new();
     other_browser.log_in(fixture.router(0), LOGIN).await;
     for extra in [&[][..], &[("scope", "openid")], &[("prompt", "none")]] {

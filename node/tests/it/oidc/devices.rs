@@ -1,4 +1,4 @@
-//! Devices that show a code, and the people who type it.
+//! Tests the device authorization grant.
 
 use std::sync::Arc;
 
@@ -29,7 +29,6 @@ impl OidcFixture {
             .await
     }
 
-    /// What the device gets when it asks.
     async fn poll_token(&self, node: usize, authorization: &Value) -> TestResponse {
         let fields = [
             ("grant_type", DEVICE_GRANT),
@@ -40,7 +39,7 @@ impl OidcFixture {
             .await
     }
 
-    /// Types the code and signs in. Returns the page behind that.
+    /// Enters the user code and logs in. Returns the confirmation page.
     async fn enter_user_code(
         &self,
         user: &mut Browser,
@@ -117,7 +116,7 @@ async fn device_flow_works_across_nodes() {
     let userinfo = expect_success(&fixture.userinfo(1, json_str(&tokens, "access_token")).await);
     assert_eq!(userinfo["sub"], "casuser");
 
-    // A code is good for one answer, and the answer for one device.
+    // A user code cannot be approved a second time.
     let page = fixture
         .enter_user_code(&mut Browser::new(), [2, 1], code)
         .await;
@@ -292,7 +291,7 @@ async fn device_requests_are_rate_limited_per_address() {
     assert!(accepted >= 100, "{accepted}: {refusal:?}");
     assert_oauth_error(&refusal, 429, "temporarily_unavailable");
     assert_eq!(refusal.header("retry-after"), "1");
-    // One in 4,096 other addresses shares the count of the flood.
+    // Any other address shares the flooded counter with a probability of 1 in 4,096, so try two.
     let mut statuses = Vec::new();
     for other in ["192.0.2.8:50000", "192.0.2.9:50000"] {
         let response = fixture

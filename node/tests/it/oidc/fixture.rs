@@ -1,4 +1,4 @@
-//! Nodes with a signing key, and the applications that they know.
+//! The fixture of the OIDC tests: nodes with a signing key, and their registered clients.
 
 use std::collections::BTreeMap;
 
@@ -25,20 +25,20 @@ pub(super) const AUTHORIZE: &str = "/cas/oidc/oidcAuthorize";
 pub(super) const TOKEN_ENDPOINT: &str = "/cas/oidc/oidcAccessToken";
 pub(super) const USERINFO: &str = "/cas/oidc/oidcProfile";
 pub(super) const ISSUER: &str = "https://sso.example.edu/cas/oidc";
-/// The example of RFC 7636.
+/// The example from RFC 7636.
 pub(super) const VERIFIER: &str = "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk";
 const CHALLENGE: &str = "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM";
-/// What asks for [`VERIFIER`].
+/// The authorization parameters that match [`VERIFIER`].
 pub(super) const PKCE: [(&str, &str); 2] = [
     ("code_challenge", CHALLENGE),
     ("code_challenge_method", "S256"),
 ];
 
 pub(super) const CASUSER: (&str, &str) = ("casuser", "Mellon");
-/// Has an attribute for each scope of the standard.
+/// A user with an attribute for each standard scope.
 pub(super) const JANE: (&str, &str) = ("jdoe7", "Mellon");
 
-/// An application, as it introduces itself.
+/// The credentials and redirect URI that a client sends.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TestClient {
     pub(super) client_id: &'static str,
@@ -46,59 +46,59 @@ pub(super) struct TestClient {
     pub(super) secret: &'static str,
 }
 
-/// Has a secret.
+/// A confidential client.
 pub(super) const NOTES: TestClient = TestClient {
     client_id: "notes",
     redirect_uri: "https://notes.example.edu/cb",
     secret: "Notes4711Secret",
 };
-/// Has another secret, and a pattern in place of an address.
+/// A confidential client whose redirect URIs are registered as a pattern.
 pub(super) const WIKI: TestClient = TestClient {
     client_id: "wiki",
     redirect_uri: "https://wiki.example.edu/cb/1",
     secret: "Wiki4712Secret",
 };
-/// Runs on people's own devices, so it can keep no secret.
+/// A public client: a native app without a secret.
 pub(super) const PHONE: TestClient = TestClient {
     client_id: "phone",
     redirect_uri: "org.example.phone:/cb",
     secret: "",
 };
-/// Signs with a key.
+/// A client that authenticates with `private_key_jwt`.
 pub(super) const SIGNER: TestClient = TestClient {
     client_id: "signer",
     redirect_uri: "https://signer.example.edu/cb",
     secret: "",
 };
 
-/// Only for some people.
+/// A client that admits only faculty members.
 pub(super) const CLUB: TestClient = TestClient {
     client_id: "club",
     redirect_uri: "https://club.example.edu/cb",
     secret: "Club4713Secret",
 };
-/// Takes no session of another application.
+/// A client with SSO disabled.
 pub(super) const SAFE: TestClient = TestClient {
     client_id: "safe",
     redirect_uri: "https://safe.example.edu/cb",
     secret: "Safe4714Secret",
 };
 
-/// Hears of logouts from the browser, at [`FRAMED_LOGOUT`].
+/// A client with front-channel logout at [`FRAMED_LOGOUT`].
 pub(super) const FRAMED: TestClient = TestClient {
     client_id: "framed",
     redirect_uri: "https://framed.example.edu/cb",
     secret: "Framed4715Secret",
 };
 pub(super) const FRAMED_LOGOUT: &str = "https://framed.example.edu/out?from=castor";
-/// Works for itself, without people.
+/// A client that uses the client credentials grant.
 pub(super) const ROBOT: TestClient = TestClient {
     client_id: "robot",
     redirect_uri: "",
     secret: "Robot4715Secret",
 };
 
-/// Runs where nobody can sign in.
+/// A client that uses the device authorization grant.
 pub(super) const SCREEN: TestClient = TestClient {
     client_id: "screen",
     redirect_uri: "",
@@ -170,7 +170,6 @@ pub(super) fn client_definitions() -> Vec<&'static str> {
     ]
 }
 
-/// Nodes that know the applications.
 pub(super) struct OidcFixture {
     pub(super) cluster: TestCluster,
 }
@@ -180,12 +179,11 @@ impl OidcFixture {
         Self::start_tuned(nodes, |_| {}).await
     }
 
-    /// The same with other settings of the engine.
+    /// Starts nodes with a modified engine configuration.
     pub(super) async fn start_tuned(nodes: usize, tune: fn(&mut Config)) -> Self {
         Self::start_with_settings(nodes, tune, &[]).await
     }
 
-    /// The same with further keys of the configuration.
     pub(super) async fn start_with_settings(
         nodes: usize,
         tune: fn(&mut Config),
@@ -200,7 +198,8 @@ impl OidcFixture {
         Self::start_with(nodes, options).await
     }
 
-    /// One node that knows only [`NOTES`], with further members in its definition.
+    /// Starts one node with only [`NOTES`]. `overrides` is merged into its definition, where `null`
+    /// removes a member.
     pub(super) async fn with_notes(overrides: Value) -> Self {
         let mut definition = json!({
          "@class": "org.apereo.cas.services.OidcRegisteredService", "id": 90, "name": "Notes", "serviceId": NOTES.redirect_uri,
@@ -220,7 +219,7 @@ impl OidcFixture {
         .await
     }
 
-    /// The same with other applications.
+    /// Starts nodes with the clients in `options`.
     pub(super) async fn start_with(nodes: usize, mut options: ClusterOptions) -> Self {
         let public_url = ("http.public_url", "https://sso.example.edu/cas");
         options.settings.push(public_url);
@@ -243,7 +242,6 @@ impl OidcFixture {
         fixture
     }
 
-    /// Waits until a node signs.
     async fn wait_for_signing_key(&self, node: usize) {
         let has_key = async || {
             let mut browser = Browser::new();
@@ -257,7 +255,7 @@ impl OidcFixture {
         &self.cluster.nodes[node].router
     }
 
-    /// Brings a request of an application, and goes on to the login page if it leads there.
+    /// Sends an authorization request and follows a redirect to the login page.
     pub(super) async fn authorize(&self, browser: &mut Browser, path: &str) -> TestResponse {
         let response = browser.get(self.router(0), path).await;
         match response.header("location") {
@@ -266,7 +264,8 @@ impl OidcFixture {
         }
     }
 
-    /// Signs in with the password for this request, and returns what the application gets.
+    /// Sends an authorization request and logs in as `casuser`. Returns the parameters of the
+    /// authorization response.
     pub(super) async fn log_in(
         &self,
         browser: &mut Browser,
@@ -282,7 +281,7 @@ impl OidcFixture {
         redirect_params(&response, client)
     }
 
-    /// The same as somebody else than `casuser`, up to the tokens.
+    /// Runs the authorization code flow as `user` and returns the token response.
     pub(super) async fn obtain_tokens_as(
         &self,
         (browser, user): (&mut Browser, (&str, &str)),
@@ -295,7 +294,7 @@ impl OidcFixture {
         expect_success(&self.redeem(0, client, code, &[]).await)
     }
 
-    /// The code of somebody who signs in now.
+    /// Logs in with a new browser and returns the authorization code.
     pub(super) async fn obtain_code(
         &self,
         client: TestClient,
@@ -305,7 +304,7 @@ impl OidcFixture {
         fields.remove("code").unwrap()
     }
 
-    /// Shows a code as the application does. `more` are further fields, in place of the usual ones.
+    /// Sends a token request for `code`. `overrides` adds or replaces parameters.
     pub(super) async fn redeem(
         &self,
         node: usize,
@@ -318,7 +317,7 @@ impl OidcFixture {
             .await
     }
 
-    /// Shows a refresh token.
+    /// Sends a token request for a refresh token.
     pub(super) async fn refresh(
         &self,
         node: usize,
@@ -347,21 +346,19 @@ impl OidcFixture {
         user_agent.post(self.router(node), path, fields).await
     }
 
-    /// The answer for an access token.
     pub(super) async fn userinfo(&self, node: usize, token: &str) -> TestResponse {
         let bearer = format!("Bearer {token}");
         let mut user_agent = Browser::new().with_header("authorization", &bearer);
         user_agent.get(self.router(node), USERINFO).await
     }
 
-    /// The published keys.
     pub(super) async fn jwks(&self, node: usize) -> Vec<Jwk> {
         let mut user_agent = Browser::new();
         let set = user_agent.get(self.router(node), "/cas/oidc/jwks").await;
         jwk::parse_jwks(&set.body).unwrap()
     }
 
-    /// What an `id_token` says, if a published key has signed it.
+    /// Verifies the ID token in `tokens` against the published keys and returns its claims.
     pub(super) async fn verify_id_token(&self, node: usize, tokens: &Value) -> Map<String, Value> {
         let keys = self.jwks(node).await;
         let token = tokens["id_token"].as_str().unwrap();
@@ -369,7 +366,7 @@ impl OidcFixture {
         claims.as_map().clone()
     }
 
-    /// Waits until times in tokens would be others.
+    /// Waits until new tokens have different timestamps.
     pub(super) async fn wait_for_next_second(&self) {
         let tickets = &self.cluster.nodes[0].tickets;
         let before = tickets.date_now() / 1000;
@@ -378,7 +375,7 @@ impl OidcFixture {
     }
 }
 
-/// Keeps a key where nodes look for it after every change.
+/// Stores the key as a document, from which nodes reload their keys after every change.
 async fn store_key(documents: &Documents, key: &StoredOidcKey) {
     documents.wait_until_caught_up().await;
     let change = DocumentChange {
@@ -389,10 +386,10 @@ async fn store_key(documents: &Documents, key: &StoredOidcKey) {
     documents.commit(vec![change], "ada").await.unwrap();
 }
 
-/// What the browser brings to an application.
+/// The parameters of an authorization response or a form.
 pub(super) type Params = BTreeMap<String, String>;
 
-/// Reads it from a redirect.
+/// Asserts that `response` redirects to the client, and returns the query parameters.
 pub(super) fn redirect_params(response: &TestResponse, client: TestClient) -> Params {
     assert!(response.status.is_redirection(), "{response:?}");
     assert_ne!(response.status, StatusCode::TEMPORARY_REDIRECT);
@@ -407,7 +404,7 @@ pub(super) fn redirect_params(response: &TestResponse, client: TestClient) -> Pa
     pairs.collect()
 }
 
-/// The address with which an application begins. `more` are further parameters, in place of the usual ones; an empty value
+/// Builds an authorization request. `overrides` adds or replaces parameters, and an empty value
 /// removes one.
 pub(super) fn authorize_url(client: TestClient, overrides: &[(&str, &str)]) -> String {
     let defaults = [
@@ -425,7 +422,6 @@ pub(super) fn authorize_url(client: TestClient, overrides: &[(&str, &str)]) -> S
     format!("{AUTHORIZE}?{}", pairs.join("&"))
 }
 
-/// The fields with which an application shows a code.
 pub(super) fn code_grant_params<'a>(
     client: TestClient,
     code: &'a str,
@@ -451,14 +447,15 @@ fn apply_overrides<'a>(
     all.filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// The members of a good answer.
+/// Asserts status 200 and the CORS header, and returns the JSON body.
 pub(super) fn expect_success(response: &TestResponse) -> Value {
     assert_eq!(response.status, StatusCode::OK, "{response:?}");
     assert_eq!(response.header("access-control-allow-origin"), "*");
     serde_json::from_str(&response.body).unwrap()
 }
 
-/// The same claims without a signature, with that of a stranger, and with one that anybody can make from the public key.
+/// Returns three forgeries of `token`: unsigned, signed by HMAC with the public key as the secret,
+/// and signed with another key.
 pub(super) fn forge_tokens(token: &str, kind: JwtKind, key: &Jwk) -> [String; 3] {
     let claims = token.split('.').nth(1).unwrap();
     let signed = |algorithm: &str| {
@@ -481,12 +478,10 @@ pub(super) fn forge_tokens(token: &str, kind: JwtKind, key: &Jwk) -> [String; 3]
     ]
 }
 
-/// One of these members.
 pub(super) fn json_str<'a>(tokens: &'a Value, name: &str) -> &'a str {
     tokens[name].as_str().unwrap_or_else(|| panic!("no {name}"))
 }
 
-/// Asserts a refusal for a program.
 #[track_caller]
 pub(super) fn assert_oauth_error(response: &TestResponse, status: u16, error: &str) {
     assert_eq!(response.status.as_u16(), status, "{response:?}");

@@ -1,4 +1,5 @@
-//! `email_verified` and `preferred_username` say only what the account's source said, whatever the hook adds.
+//! Tests that `email_verified` and `preferred_username` come from the account source and never from
+//! the login hook.
 
 use serde_json::{Value, json};
 
@@ -45,7 +46,8 @@ async fn hook_cannot_choose_preferred_username() {
     }
 }
 
-/// The ID token and userinfo of a login at which the hook adds these attributes, and both again after a refresh.
+/// Logs in while the hook adds the attributes in `added`. Returns the ID token and userinfo claims,
+/// before and after a refresh.
 async fn fetch_claims(user: (&str, &str), added: &Value) -> Vec<Value> {
     let hook = MockHook::start().await;
     hook.set_response(json!({ "result": "allow", "attributes": added }));

@@ -1,4 +1,4 @@
-//! Applications that sign people out, and are told of it.
+//! Tests RP-initiated, back-channel and front-channel logout.
 
 use castor_oidc::jws::{JwtKind, verify};
 use castor_web::form::encode;
@@ -19,7 +19,7 @@ const REGISTERED_REDIRECT: (&str, &str) = (REDIRECT_PARAM, NOTES.redirect_uri);
 const STATE: (&str, &str) = ("state", "x");
 
 impl OidcFixture {
-    /// A browser with a session, and the `id_token` that [`NOTES`] has got there.
+    /// Returns a browser with a session, and the ID token that [`NOTES`] received in it.
     async fn log_in_to_notes(&self) -> (Browser, String) {
         let mut browser = browser();
         let tokens = self
@@ -36,7 +36,7 @@ impl OidcFixture {
         browser.get(self.router(0), &path).await
     }
 
-    /// Asserts that the page asks and that nothing has happened yet, and says yes.
+    /// Asserts that `page` asks for confirmation while the session is still active, and confirms.
     async fn confirm_logout(&self, browser: &mut Browser, page: &TestResponse) -> TestResponse {
         assert!(page.body.contains("<h1>Sign out?</h1>"), "{page:?}");
         assert!(page.denies_framing());
@@ -223,7 +223,7 @@ async fn initiating_client_receives_logout_token() {
     assert!(claims["iat"].as_u64().unwrap() < claims["exp"].as_u64().unwrap());
     assert!(claims["jti"].is_string() && !claims.contains_key("nonce"));
 
-    // It is no hint. After the question, the application is told as well.
+    // A logout token is not valid as a hint. A confirmed logout also notifies the client.
     let (mut browser, _) = fixture.log_in_to_notes().await;
     let page = fixture
         .log_out(&mut browser, &[(HINT, token), REGISTERED_REDIRECT])

@@ -1,4 +1,4 @@
-//! The OpenID Connect provider: what applications get from it, and what strangers do not.
+//! Tests the OpenID Connect provider.
 
 mod apis;
 mod apps;

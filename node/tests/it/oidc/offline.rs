@@ -1,4 +1,4 @@
-//! `offline_access`: tokens that go on when the person signs out.
+//! Tests `offline_access`, whose tokens stay valid after logout.
 
 use std::sync::{Arc, Mutex};
 
@@ -27,7 +27,7 @@ async fn offline_tokens_survive_logout() {
     let tokens = expect_success(&fixture.redeem(0, NOTES, &params["code"], &[]).await);
     assert_eq!(tokens["scope"], "openid email offline_access");
     let before = fixture.verify_id_token(0, &tokens).await;
-    // The same browser, and an application that does not ask for it.
+    // Get tokens without `offline_access` in the same session.
     let response = fixture
         .authorize(&mut browser, &authorize_url(NOTES, &[]))
         .await;
@@ -91,12 +91,12 @@ async fn revocation_and_code_replay_end_offline_session() {
         let store = fixture.cluster.nodes[0].handle.store();
         let live = store.sessions_of("casuser").into_iter();
         let live = live.filter(|key| !store.is_destroyed(key));
-        // That of the browser.
+        // Only the browser sessions remain.
         assert_eq!(live.count(), if is_revoked { 1 } else { 2 });
     }
 }
 
-/// A directory with one person, who has this address or is gone.
+/// Holds the mail address of the user `dora`, or `None` if the account is deleted.
 struct SingleUserDirectory(Mutex<Option<&'static str>>);
 
 impl SingleUserDirectory {
@@ -191,7 +191,7 @@ async fn oldest_offline_session_is_evicted() {
     let store = fixture.cluster.nodes[0].handle.store();
     let live = store.sessions_of("casuser").into_iter();
     let live = live.filter(|key| !store.is_destroyed(key));
-    // With that of the browser.
+    // Twenty offline sessions and the browser session.
     assert_eq!(live.count(), 21);
 }
 

@@ -1,4 +1,4 @@
-//! What operators learn about the provider and its applications.
+//! Tests what the admin API reports about the provider and its clients.
 
 use serde_json::{Value, json};
 

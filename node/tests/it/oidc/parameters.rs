@@ -1,4 +1,4 @@
-//! What applications may add to a request for a sign-in, and what they may leave out.
+//! Tests the optional and unsupported parameters of an authorization request.
 
 use castor_services::authn_context::{MULTI_FACTOR, PASSWORD_PROTECTED};
 use serde_json::{Map, Value, json};
@@ -13,7 +13,7 @@ use crate::util::sites::browser;
 use crate::util::{Browser, ClusterOptions, TestResponse};
 
 impl OidcFixture {
-    /// The `id_token` for the code that the browser brings back.
+    /// Redeems the code in `response` and returns the claims of the ID token.
     async fn redeem_for_claims(&self, response: &TestResponse) -> Map<String, Value> {
         let code = &redirect_params(response, NOTES)["code"];
         let tokens = expect_success(&self.redeem(0, NOTES, code, &[]).await);

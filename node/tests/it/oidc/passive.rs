@@ -1,4 +1,4 @@
-//! Requests that must not show a page: whatever is in the way, the application gets to know it.
+//! Tests `prompt=none`, which must return an error to the client instead of showing a page.
 
 use super::fixture::{
     CLUB, ISSUER, NOTES, OidcFixture, SAFE, authorize_url, expect_success, json_str,

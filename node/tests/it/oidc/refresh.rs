@@ -1,4 +1,4 @@
-//! Refresh tokens: they bring new tokens until the session ends, and a copied one ends them all.
+//! Tests refresh tokens, including rotation and reuse detection.
 
 use castor_replication::engine::Config;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use super::fixture::{
 };
 use crate::util::Browser;
 
-/// How long an answer is repeated here, in milliseconds.
+/// How long a used refresh token may be retried in these tests.
 const RETRY_WINDOW_MS: u64 = 1_500;
 
 fn short_retry_window(config: &mut Config) {
@@ -17,14 +17,12 @@ fn short_retry_window(config: &mut Config) {
 }
 
 impl OidcFixture {
-    /// The tokens of somebody who signs in on the phone.
     async fn public_client_tokens(&self) -> Value {
         let code = self.obtain_code(PHONE, &PKCE).await;
         let verifier = [("code_verifier", VERIFIER)];
         expect_success(&self.redeem(0, PHONE, &code, &verifier).await)
     }
 
-    /// Waits until no answer from before is repeated any more.
     async fn wait_out_retry_window(&self) {
         let tickets = &self.cluster.nodes[0].tickets;
         let end = tickets.now() + RETRY_WINDOW_MS + 50;
@@ -63,11 +61,11 @@ async fn public_client_token_rotates_with_retry_window() {
     let second = expect_success(&fixture.refresh(0, PHONE, first, &[]).await);
     let second = json_str(&second, "refresh_token");
     assert_ne!(first, second);
-    // The answer was lost.
+    // The client retries because the response was lost.
     let retried = expect_success(&fixture.refresh(0, PHONE, first, &[]).await);
     assert_eq!(json_str(&retried, "refresh_token"), second);
     fixture.wait_out_retry_window().await;
-    // Now somebody has a copy.
+    // After the retry window, reuse indicates a stolen token.
     let replay = fixture.refresh(0, PHONE, first, &[]).await;
     assert_oauth_error(&replay, 400, "invalid_grant");
     for node in 0..2 {
@@ -111,7 +109,7 @@ async fn scopes_may_shrink_but_not_grow() {
         .userinfo(0, json_str(&narrowed, "access_token"))
         .await;
     assert_eq!(expect_success(&response)["email"], Value::Null);
-    // Only the access token has shrunk (RFC 6749, 6).
+    // The narrower scope applies only to the access token (RFC 6749, section 6).
     let token = json_str(&narrowed, "refresh_token");
     let all = expect_success(&fixture.refresh(0, NOTES, token, &[]).await);
     assert_eq!(all["scope"], "openid email");

@@ -1,4 +1,4 @@
-//! What ends tokens, and who may ask about them.
+//! Tests token revocation and introspection.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ const REVOKE: &str = "/cas/oidc/revoke";
 const INTROSPECT: &str = "/cas/oidc/introspect";
 
 impl OidcFixture {
-    /// Shows a token at one of the two endpoints.
+    /// Posts `token` to the revocation or introspection endpoint.
     pub(super) async fn post_token(
         &self,
         path: &str,
@@ -89,7 +89,7 @@ async fn thousand_code_races_have_at_most_one_winner() {
     race_for_codes(1_000).await;
 }
 
-/// Shows each code at three nodes at once.
+/// Redeems each code at three nodes concurrently.
 async fn race_for_codes(rounds: u32) {
     let fixture = OidcFixture::start(3).await;
     let mut browser = Browser::new();

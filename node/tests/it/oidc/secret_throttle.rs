@@ -1,4 +1,4 @@
-//! Somebody tries many secrets of an application.
+//! Tests brute-force protection for client secrets.
 
 use axum::http::StatusCode;
 use castor_authn::throttle::{ThrottleFilter, ThrottleScope};

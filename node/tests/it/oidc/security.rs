@@ -1,4 +1,4 @@
-//! What strangers and curious programs do not get.
+//! Tests the defenses against open redirects, token confusion and secrets in logs.
 
 use axum::http::StatusCode;
 use tracing_subscriber::filter::LevelFilter;
@@ -10,14 +10,14 @@ use super::fixture::{
 use crate::util::log::CapturedLog;
 use crate::util::{Browser, ClusterOptions, PgtCallback, TestResponse};
 
-/// An application that speaks CAS, and gets proxy-granting tickets.
+/// A CAS service that may obtain proxy-granting tickets.
 const PROXY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 920,
     "name": "Proxy", "serviceId": "^https://proxy\\.example\\.edu/.*", "evaluationOrder": -1,
     "proxyPolicy": {
       "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
       "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
-/// Asserts that this is a page of Castor which leads nowhere.
+/// Asserts that `response` is an error page without a redirect, form or script.
 #[track_caller]
 fn assert_error_page(response: &TestResponse, label: &str) {
     assert!(response.status.is_client_error(), "{label}: {response:?}");
@@ -51,7 +51,7 @@ async fn unregistered_redirect_uri_is_never_used() {
             format!("//{host}{path}"),
             "javascript:alert(1)".to_owned(),
         ] {
-            // Errors go nowhere, either.
+            // Error responses must not be redirected either.
             for extra in [
                 ("prompt", ""),
                 ("prompt", "none"),
@@ -180,7 +180,7 @@ async fn log_and_audit_have_no_secrets() {
         let names = ["access_token", "refresh_token", "id_token"];
         secrets.extend(names.map(|name| json_str(tokens, name).to_owned()));
     }
-    // Some have them in the address.
+    // Some clients put secrets in the URL.
     let [access, hint] = ["access_token", "id_token"].map(|name| json_str(&second, name));
     expect_success(&fixture.userinfo(0, access).await);
     for path in [
@@ -206,7 +206,7 @@ async fn log_and_audit_have_no_secrets() {
         assert!(all.contains(expected), "{expected}: {all}");
     }
     for secret in secrets {
-        // A part of it would be too much, too.
+        // Even a part of a secret must not appear.
         let middle = secret.get(20..60).unwrap_or(&secret);
         assert!(!all.contains(middle), "{middle}: {all}");
     }

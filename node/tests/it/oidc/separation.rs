@@ -379,7 +379,7 @@ fn generate_pairs(rng: &Rng) -> Vec<AccountPair> {
     let mut pairs = Vec::new();
     for sources in [[File, File], [File, Rest], [Rest, File], [Rest, Rest]] {
         for difference in [Case, Invisible, Homoglyph, Decomposed, Kelvin, Padding] {
-            // The users file is asked first, so its account would be the owner of the name.
+            // The users file is queried first, so its account would own the name.
             if sources == [Rest, File] && difference.is_normalized_away() {
                 continue;
             }

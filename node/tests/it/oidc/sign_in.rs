@@ -1,4 +1,4 @@
-//! What people see, and what applications learn.
+//! Tests the authorization code flow, userinfo, discovery and CORS.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use axum::body::Body;
@@ -78,7 +78,7 @@ async fn userinfo_format_follows_definition() {
             _ => Value::Null,
         };
         assert_eq!(claims["attributes"], nested);
-        // The query of an address ends up in logs.
+        // A token in the query is rejected, because URLs end up in logs.
         let path = format!("{USERINFO}?access_token={token}");
         let by_query = Browser::new().get(fixture.router(0), &path).await;
         assert_oauth_error(&by_query, 401, "invalid_token");
@@ -91,7 +91,7 @@ async fn discovery_document_uses_configured_issuer() {
     let mut documents = Vec::new();
     for node in 0..2 {
         let path = "/cas/oidc/.well-known/openid-configuration";
-        // Whatever the request calls this server.
+        // The host of the request must not affect the document.
         let mut user_agent = Browser::new().with_header("x-forwarded-host", "evil.example");
         let response = user_agent.get(fixture.router(node), path).await;
         documents.push(expect_success(&response));
@@ -142,7 +142,7 @@ async fn discovery_document_uses_configured_issuer() {
 async fn existing_session_needs_no_prompt() {
     let fixture = OidcFixture::start(1).await;
     let mut browser = Browser::new();
-    // It began at an application that speaks CAS.
+    // The session starts at a CAS service.
     let login = "/cas/login?service=https://portal.example.edu/";
     assert!(
         browser
@@ -219,7 +219,7 @@ async fn post_request_and_form_post_response_are_supported() {
         ("scope", "openid"),
         ("state", "back"),
     ];
-    // The form comes from another site, so the browser keeps the cookie back.
+    // The browser omits the cookie from a cross-site POST.
     let response = fixture
         .post(0, &mut Browser::new(), AUTHORIZE, &fields)
         .await;
@@ -253,7 +253,7 @@ async fn cors_is_allowed_except_at_authorization_endpoint() {
         let allowed = response.header("access-control-allow-headers");
         assert!(allowed.contains("authorization"), "{allowed}");
     }
-    // Errors can be read, too.
+    // Error responses have CORS headers too.
     let response = user_agent
         .post(fixture.router(0), TOKEN_ENDPOINT, &[])
         .await;

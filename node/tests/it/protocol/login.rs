@@ -127,7 +127,7 @@ async fn section_2_1_5_single_sign_on() {
     }
 }
 
-/// Sends the form with these additional fields, and returns a summary of the answer.
+/// Submits the login form with `fields` and returns the summary of the response.
 async fn submit_login(cluster: &TestCluster, path: &str, fields: &[(&str, &str)]) -> String {
     let router = &cluster.nodes[0].router;
     let mut browser = Browser::new();

@@ -1,8 +1,8 @@
-//! The CAS protocol specification (3.0), section by section, as tables.
+//! Table-driven tests of the CAS Protocol 3.0 specification.
 //!
-//! Each test has the name of its section. Each row has a request and the expected answer, in the short form of
-//! [`summarize`]. Tests over several nodes are in `flows`, complete answers in `answers`, and section 2.3.3 (single logout)
-//! is in `flows/single_logout.rs`.
+//! Each test is named after its section. Each row has a request and the expected response, in the
+//! short form of [`summarize`]. Tests with several nodes are in `flows`, complete responses in
+//! `answers`, and section 2.3.3 (single logout) in `flows/single_logout.rs`.
 
 mod login;
 mod logout;
@@ -17,7 +17,7 @@ use crate::util::{Browser, CasFixture, TestCluster, TestResponse};
 const SERVICE: &str = "https://portal.example.edu/home";
 const BACK_END: &str = "https://mail.example.edu/imap";
 
-/// The portal, which may use proxy tickets, and the application that it calls.
+/// The portal, which may use proxy tickets, and the back-end service that it calls.
 const PROXY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 40,
     "name": "Proxying portal", "serviceId": "^https://portal\\.example\\.edu/.*", "evaluationOrder": 0,
     "proxyPolicy": {
@@ -29,7 +29,8 @@ const MAIL: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
       "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
       "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
-/// A summary of an answer: the status, and its redirect or content. Only the kind of a ticket is shown.
+/// Summarizes a response as its status and its redirect or content. Ticket ids are reduced to their
+/// prefix.
 fn summarize(response: &TestResponse) -> String {
     let status = response.status.as_u16();
     let location = response.header("location");
@@ -59,13 +60,13 @@ fn summarize(response: &TestResponse) -> String {
     format!("{status} {kind}")
 }
 
-/// Replaces each ticket id by the kind of ticket.
+/// Replaces each ticket id with its prefix.
 fn strip_ticket_ids(text: &str) -> String {
     let id = regex::Regex::new(r"\b(ST|PT)-[0-9]+-[A-Za-z0-9-]{20,}").unwrap();
     id.replace_all(text, "$1").into_owned()
 }
 
-/// Requests a path below `/cas` and compares the summary. A failure names the row.
+/// Requests a path under `/cas` and compares the summary. A failure names the row.
 async fn assert_summary(
     cluster: &TestCluster,
     browser: &mut Browser,
@@ -83,7 +84,7 @@ async fn assert_summary(
     );
 }
 
-/// One node with [`PROXY`] and [`MAIL`], and a signed-in user.
+/// Starts one node with [`PROXY`], [`MAIL`] and a logged-in user.
 async fn start_fixture() -> CasFixture {
     CasFixture::with_services(&[PROXY, MAIL]).await
 }

@@ -1,4 +1,4 @@
-//! 3 the form of the tickets, and where they are accepted.
+//! Section 3: the format of tickets, and where they are accepted.
 
 use super::{BACK_END, SERVICE, start_fixture, summarize};
 use crate::util::{Browser, TestCluster};

@@ -2,18 +2,17 @@
 
 use super::{BACK_END, CasFixture, SERVICE, start_fixture, summarize};
 
-/// The ticket in a row.
+/// The ticket that a row presents.
 #[derive(Clone, Copy)]
 enum TestTicket {
     /// A service ticket of an existing session, for [`SERVICE`].
     Sso,
-    /// A service ticket right after a sign-in, for [`SERVICE`].
+    /// A service ticket from a new login, for [`SERVICE`].
     Fresh,
     /// A proxy ticket, for [`BACK_END`].
     Proxy,
     /// The proxy-granting ticket itself.
     ProxyGranting,
-    /// This text.
     Literal(&'static str),
 }
 
@@ -27,8 +26,8 @@ async fn ticket_id(fixture: &mut CasFixture, ticket: TestTicket) -> String {
     }
 }
 
-/// Rows for all endpoints: the request, its result at endpoints for service tickets, and at those that also accept
-/// proxy tickets.
+/// Each row has a name, a ticket, a query and two expected results: at the endpoints for service
+/// tickets, and at those that also accept proxy tickets.
 const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
     (
         "a good ticket",

@@ -441,7 +441,7 @@ async fn equivalent_paths_are_accepted() {
         let path = format!("{path}?service={PORTAL}");
         let mut browser = Browser::new();
         let form = browser.get(router, &path).await;
-        // Relative to `/cas/login/`, the address would become `/cas/login/login`.
+        // A relative action would resolve to `/cas/login/login` from `/cas/login/`.
         let action = format!("action=\"/cas/login?service={PORTAL}\"");
         assert!(form.body.contains(&action), "{path}: {}", form.body);
         let canonical = format!("/cas/login?service={PORTAL}");

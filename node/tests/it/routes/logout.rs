@@ -173,7 +173,7 @@ async fn legacy_browser_can_confirm_behind_host_rewriting_proxy() {
         .with_header("origin", "https://login.example.edu");
     browser.log_in(router, "/cas/login").await;
     browser.get(router, "/cas/logout?x=1").await;
-    // A form from another site does not have the value of the page.
+    // A cross-site form cannot know the page's `execution` value.
     let page = browser
         .post(router, "/cas/logout?x=1&execution=0", &[])
         .await;

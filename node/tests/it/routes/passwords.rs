@@ -1,4 +1,5 @@
-//! The form for a new password, for people who cannot change it here: its messages, and the failures that it counts.
+//! Tests the messages and throttling of the password change form, with an account source that
+//! cannot change passwords.
 
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 

@@ -39,7 +39,7 @@ async fn send_get(cluster: &TestCluster, node: usize, path: &str) -> TestRespons
     Browser::new().get(router, &format!("/cas{path}")).await
 }
 
-/// The text of an element, if it is there.
+/// Returns the text of the element `cas:{name}`.
 fn element(body: &str, name: &str) -> Option<String> {
     let (_, rest) = body.split_once(&format!("<cas:{name}>"))?;
     Some(rest.split_once(&format!("</cas:{name}>"))?.0.to_owned())
@@ -236,7 +236,7 @@ async fn failed_callback_fails_validation_and_consumes_ticket() {
         untrusted.requests().is_empty(),
         "nothing was said to a stranger"
     );
-    // The callback answered 500, so the ticket that it got is not valid.
+    // The callback responded with 500, so the PGT that it received is invalid.
     let pgt = trusted.parameter("pgtId");
     let path = format!("/proxy?pgt={pgt}&targetService={BACK_END}");
     let response = send_get(&cluster, 0, &path).await;
@@ -351,7 +351,7 @@ async fn invalid_proxy_requests_return_error_codes() {
             "UNAUTHORIZED_SERVICE",
         ),
         (
-            // This application requires fresh credentials (`ssoEnabled: false`).
+            // This service requires fresh credentials (`ssoEnabled: false`).
             format!("pgt={pgt}&targetService=https://payroll.example.edu/x"),
             "UNAUTHORIZED_SERVICE",
         ),
@@ -370,7 +370,7 @@ async fn invalid_proxy_requests_return_error_codes() {
         );
         assert!(!response.body.contains("<b>") && !response.body.contains(&pgt));
         if query.contains("%ff") {
-            // The format cannot be read either.
+            // The `format` parameter cannot be parsed either.
             continue;
         }
         let json = send_get(&cluster, 0, &format!("/proxy?{query}&format=JSON")).await;
@@ -380,7 +380,7 @@ async fn invalid_proxy_requests_return_error_codes() {
             json.body
         );
     }
-    // The audit record has each request, even malformed ones, but nothing that the client sent.
+    // Every request is audited, even a malformed one, but without the client's input.
     let actions = cluster.audit_actions(0);
     let refused = actions.iter().filter(|a| *a == "PROXY_TICKET_NOT_CREATED");
     assert_eq!(refused.count(), 13 + 12);
@@ -413,7 +413,7 @@ async fn deleting_or_disabling_service_revokes_its_pgts() {
     for service in with_disabled.iter_mut().filter(|service| service.id == 20) {
         service.access = disabled.clone();
     }
-    // The definition of another application also allows the callback, but this user has not visited that one.
+    // Another service also allows this callback, but the PGT was not issued to it.
     for services in [with_deleted, with_disabled] {
         registry.replace(RegistrySnapshot::new(services));
         let response = send_get(&cluster, 0, &path).await;

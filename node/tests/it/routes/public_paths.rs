@@ -15,7 +15,7 @@ const TABLE_HEADER: &str = "| paths | used by | open to |\n|---|---|---|\n";
 
 /// A row of the table.
 struct PathGroup {
-    /// Whole paths, or their beginnings followed by `*`. The first group that matches takes the path.
+    /// Exact paths, or prefixes followed by `*`. A path belongs to the first group that matches.
     patterns: &'static [&'static str],
     used_by: &'static str,
     open_to: &'static str,

@@ -127,13 +127,13 @@ async fn errors_are_returned_as_saml_status() {
         let (_, message) = response.body.split_once("<saml1p:StatusMessage>").unwrap();
         assert!(!message.starts_with('<'), "a refusal says why");
     }
-    // The audit record has each request, even malformed ones.
+    // Every request is audited, even a malformed one.
     let actions = cluster.audit_actions(0);
     let failed = actions
         .iter()
         .filter(|a| *a == "SERVICE_TICKET_VALIDATE_FAILED");
     assert_eq!(failed.count(), 10, "{actions:?}");
-    // A malformed request does not use up the ticket.
+    // A malformed request does not consume the ticket.
     let response = saml_validate(&cluster, &target, envelope(&valid)).await;
     assert!(
         response.body.contains("saml1p:Success"),

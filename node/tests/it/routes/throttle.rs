@@ -1,4 +1,4 @@
-//! Sign-ins after too many failures get 423 on every node, in the form and over REST.
+//! Tests that after too many failures, form and REST logins get 423 on every node.
 
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
@@ -46,7 +46,7 @@ async fn rest_login(
         .await
 }
 
-/// Waits until a node has this many failures, for people and addresses together.
+/// Waits until a node's user and address counters add up to `failures`.
 async fn wait_for_failures(cluster: &TestCluster, node: usize, failures: u64) {
     let total = || {
         let all = cluster.nodes[node].handle.store().failures().tally_all(0);
@@ -169,7 +169,7 @@ async fn success_resets_user_failures_on_all_nodes() {
             .status,
         200
     );
-    // The failures of the address still count.
+    // The address counter is not reset.
     wait_for_failures(&cluster, 0, 2).await;
     for _ in 0..2 {
         let response = form_login(&cluster, 0, CLIENT_ADDRESS, "casuser", "wrong").await;

@@ -9,7 +9,7 @@ use crate::util::{Browser, TestCluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
-/// A signed-in user who gets tickets for the portal.
+/// A user who requests tickets for the portal.
 struct LoggedInUser<'a> {
     cluster: &'a TestCluster,
     browser: Browser,

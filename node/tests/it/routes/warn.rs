@@ -1,10 +1,10 @@
-//! `warn`: confirming each further application.
+//! Tests `warn`, with which the user confirms each further service.
 
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 const PORTAL: &str = "/cas/login?service=https://portal.example.edu/home";
 
-/// Signs in at `path` with additional fields.
+/// Logs in at `path` with additional form fields.
 async fn log_in_with(
     browser: &mut Browser,
     router: &axum::Router,
@@ -22,7 +22,7 @@ async fn log_in_with(
     browser.post(router, path, &fields).await
 }
 
-/// The `Set-Cookie` header with the choice.
+/// Returns the `Set-Cookie` header for `CASPRIVACY`.
 fn warn_cookie(response: &TestResponse) -> Option<&str> {
     let mut cookies = response.headers.get_all("set-cookie").iter();
     cookies.find_map(|v| v.to_str().ok().filter(|v| v.starts_with("CASPRIVACY=")))

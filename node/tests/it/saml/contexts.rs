@@ -1,4 +1,4 @@
-//! Applications that say how people must sign in, and hear how they did.
+//! Tests requested and asserted authentication contexts.
 
 use castor_saml::message::{AuthnRequest, ContextComparison, MessageHeader, RequestedAuthnContext};
 use castor_saml::namespace::{ASSERTION, PROTOCOL};
@@ -19,7 +19,7 @@ const SINGLE_FACTOR: &str = "https://refeds.org/profile/sfa";
 const TOKEN_CLASS: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:TimeSyncToken";
 const PASSWORD_CLASS: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:PasswordProtectedTransport";
 
-/// A request for one of these classes.
+/// Builds a request for any one of `classes`.
 pub(super) fn request_with_context(classes: &[&str]) -> AuthnRequest {
     AuthnRequest {
         header: MessageHeader {
@@ -47,12 +47,13 @@ fn redirect_path(request: &AuthnRequest) -> String {
     encode_redirect(REDIRECT_SSO, request.write().text(), None, &sp_key())
 }
 
-/// The class of the assertion in an answer, or why there is none.
+/// Applies `class_or_status` to the SAML response in a page.
 fn context_class(response: &TestResponse) -> String {
     class_or_status(&extract_response(response))
 }
 
-/// The same for a response.
+/// Returns the context class of the assertion, or the second-level status code if there is no
+/// assertion.
 pub(super) fn class_or_status(response: &Element) -> String {
     let Ok(assertion) = response.required_child(ASSERTION, "Assertion") else {
         let status = response.required_child(PROTOCOL, "Status").unwrap();
@@ -78,7 +79,7 @@ impl SamlFixture {
         self.get(browser, &redirect_path(request)).await
     }
 
-    /// Opens the wiki with the password, and with a code where one is wanted.
+    /// Logs in with the password, and with a TOTP code if `phone` is given.
     async fn log_in_for_context(
         &self,
         browser: &mut Browser,
@@ -117,7 +118,8 @@ async fn requested_context_triggers_mfa() {
     assert_eq!(context_class(&response), "NoPassive");
     let prompt = fixture.send_authn_request(&mut browser, &mfa_request).await;
     assert!(prompt.body.contains("name=\"code\""), "{prompt:?}");
-    // An application that also takes a password gets the better one from those who have it, unless nobody may be asked.
+    // If the SP prefers MFA but accepts a password, an enrolled user is prompted unless the request
+    // is passive.
     let either = request_with_context(&[MULTI_FACTOR, PASSWORD_CLASS]);
     let prompt = fixture.send_authn_request(&mut browser, &either).await;
     assert!(prompt.body.contains("name=\"code\""), "{prompt:?}");
@@ -154,7 +156,7 @@ async fn requested_context_triggers_mfa() {
             .await;
         assert_eq!(context_class(&response), expected, "{classes:?}");
     }
-    // A fresh sign-in needs both again.
+    // `ForceAuthn` requires both factors again.
     let fresh = AuthnRequest {
         force_authn: true,
         ..mfa_request

@@ -1,4 +1,4 @@
-//! Definitions of SAML applications that operators give to the cluster.
+//! Tests storing SP definitions in the cluster.
 
 use serde_json::json;
 

@@ -1,4 +1,5 @@
-//! Programs without a browser, which send the password together with the request of the application.
+//! Tests the ECP profile, in which a client without a browser sends the password along with the
+//! SP's request.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -20,7 +21,7 @@ use crate::util::{Browser, TestResponse};
 const PASSWORD_CLASS: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:PasswordProtectedTransport";
 const CREDENTIALS: &str = "casuser:Mellon";
 
-/// What the application gives to a program: it does not know the identity provider.
+/// Builds the SP's request. It has no destination, because the SP does not know the IdP.
 fn ecp_request(classes: &[&str]) -> AuthnRequest {
     let mut request = request_with_context(classes);
     request.header.destination = None;
@@ -34,7 +35,7 @@ fn signed_envelope(request: &AuthnRequest, key: &SamlCredential) -> String {
 }
 
 impl SamlFixture {
-    /// Sends an envelope with `name:password`, or without any.
+    /// Posts an envelope, with Basic authentication if `credentials` (`name:password`) is given.
     async fn post_ecp(&self, envelope: &str, credentials: Option<&str>) -> TestResponse {
         let mut client = Browser::new();
         if let Some(credentials) = credentials {

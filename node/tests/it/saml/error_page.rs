@@ -1,4 +1,4 @@
-//! The page to which applications send people whom they have not let in.
+//! Tests the `errorURL` page, to which SPs send users whom they have rejected.
 
 use axum::http::StatusCode;
 use castor_web::form::encode;
@@ -18,7 +18,7 @@ async fn start() -> SamlFixture {
     SamlFixture::with_definition(&sp_metadata(WIKI, ""), "", settings).await
 }
 
-/// Opens the address as an application fills it in.
+/// Opens the page with the parameters that an SP substitutes.
 async fn open_error_page(
     fixture: &SamlFixture,
     browser: &mut Browser,
@@ -31,7 +31,7 @@ async fn open_error_page(
     response.body.replace("&#x2f;", "/")
 }
 
-/// What the help desk finds by the reference on a page.
+/// Looks up the refusal whose reference is shown on `page`.
 async fn find_refusal(fixture: &SamlFixture, page: &str) -> Value {
     let (_, rest) = page.split_once("<code dir=\"ltr\">").unwrap();
     let reference = rest.split('<').next().unwrap();
@@ -131,7 +131,7 @@ async fn page_never_reflects_query_input() {
         lines.collect::<String>()
     };
     let mut browser = Browser::new();
-    // The definition covers the second one, but no metadata has it.
+    // The second entity id matches the definition, but is in no metadata.
     for unknown in [
         "https://stranger.example/",
         &format!("{WIKI}/stranger"),

@@ -1,4 +1,4 @@
-//! What requests can change about the names and attributes that the services of a federation get.
+//! Tests how requests affect the NameIDs and attributes that the SPs of a federation receive.
 
 use castor_api::decisions::ReleaseRule;
 use castor_proto::ticket::Principal;

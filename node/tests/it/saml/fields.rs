@@ -1,4 +1,4 @@
-//! What definitions and metadata change in the messages to an application.
+//! Tests how service definitions and metadata affect the messages to an SP.
 
 use axum::http::StatusCode;
 use castor_saml::binding::REDIRECT;
@@ -38,7 +38,7 @@ pub(super) fn request() -> AuthnRequest {
     }
 }
 
-/// The response to a request, after a sign-in if one is necessary.
+/// Sends a request, logs in if necessary, and returns the SAML response.
 pub(super) async fn exchange_xml(
     fixture: &SamlFixture,
     browser: &mut Browser,
@@ -59,7 +59,7 @@ pub(super) async fn exchange(fixture: &SamlFixture, request: &AuthnRequest) -> E
     exchange_xml(fixture, &mut Browser::new(), request.write().text()).await
 }
 
-/// The codes of a refusal, without what all begin with.
+/// Returns the first- and second-level status codes without their URN prefix.
 pub(super) fn status_codes(response: &Element) -> [String; 2] {
     let status = response.required_child(PROTOCOL, "Status").unwrap();
     let code = status.required_child(PROTOCOL, "StatusCode").unwrap();
@@ -97,7 +97,8 @@ async fn refused_request_returns_specific_status() {
         ..request()
     };
     for (request, code, detail) in [
-        // It would learn the user name, and says that it needs none.
+        // This format would reveal the user name to an SP whose metadata lists only the transient
+        // format.
         (with_format(PERSISTENT), "Requester", "InvalidNameIDPolicy"),
         (with_format("urn:x:y"), "Requester", "InvalidNameIDPolicy"),
         (
@@ -145,7 +146,7 @@ async fn response_follows_definition() {
         "attributeNameFormats": {"groups": "basic"}, "attributeFriendlyNames": {"groups": "Groups"},
         "attributeValueTypes": {"groups": "NameIDType"}"#;
     let fixture = SamlFixture::with_definition(&sp_metadata(WIKI, ""), fields, vec![]).await;
-    // The clock of the application is two minutes ahead.
+    // The SP's clock is two minutes ahead.
     let mut request = request();
     request.header.issue_instant = now() + SignedDuration::from_mins(2);
     let response = exchange(&fixture, &request).await;
@@ -161,7 +162,7 @@ async fn response_follows_definition() {
     let conditions = assertion.required_child(ASSERTION, "Conditions").unwrap();
     let not_before = time(conditions, "NotBefore");
     let lifetime = time(conditions, "NotOnOrAfter").duration_since(not_before);
-    // Three minutes on each side of the usual five.
+    // The default five minutes, plus three minutes of skew on each side.
     assert_eq!(lifetime, SignedDuration::from_mins(11));
     let restriction = conditions
         .required_child(ASSERTION, "AudienceRestriction")
@@ -372,7 +373,7 @@ async fn definition_can_allow_sha1_signatures() {
     let field = format!(r#", "signingSignatureWhiteListedAlgorithms": ["{sha1}"]"#);
     for (field, message) in [("", "uses SHA-1"), (field.as_str(), "not made with a key")] {
         let fixture = SamlFixture::with_definition(&sp_metadata(WIKI, ""), field, vec![]).await;
-        // The signature itself is one with SHA-256, so it is wrong in both cases.
+        // The signature was made with SHA-256, so it is invalid in both cases.
         let path = encode_redirect(REDIRECT_SSO, request().write().text(), None, &sp_key());
         let weak = path.replace("rsa-sha256", "rsa-sha1");
         let weak = weak.replace("2001%2F04%2Fxmldsig-more", "2000%2F09%2Fxmldsig");

@@ -1,4 +1,5 @@
-//! A node with SAML, and the application that it knows: its metadata, and its messages with the right or a wrong key.
+//! The fixture of the SAML tests: an IdP node, and an SP (the wiki) with its metadata, keys and
+//! messages.
 
 use std::time::Duration;
 
@@ -24,10 +25,10 @@ pub(crate) const SIMPLE_SIGN_SSO: &str = "/cas/idp/profile/SAML2/POST-SimpleSign
 pub(crate) const ECP: &str = "/cas/idp/profile/SAML2/SOAP/ECP";
 pub(crate) const REDIRECT_SLO: &str = "/cas/idp/profile/SAML2/Redirect/SLO";
 pub(crate) const POST_SLO: &str = "/cas/idp/profile/SAML2/POST/SLO";
-/// The entity id of the application, and where it takes responses.
+/// The entity id of the SP.
 pub(crate) const WIKI: &str = "https://wiki.example.edu/saml";
 pub(crate) const ACS_URL: &str = "https://wiki.example.edu/saml/acs";
-/// Where programs without a browser take them.
+/// The assertion consumer service for ECP clients.
 pub(crate) const ECP_ACS_URL: &str = "https://wiki.example.edu/saml/ecp";
 
 macro_rules! sample {
@@ -36,17 +37,16 @@ macro_rules! sample {
     };
 }
 
-/// The key of the application.
 pub(crate) fn sp_key() -> SamlCredential {
     SamlCredential::from_pem(sample!("sp.key"), sample!("sp.crt")).unwrap()
 }
 
-/// A key that the metadata of the application does not have.
+/// Returns a key that is not in the SP's metadata.
 pub(crate) fn untrusted_key() -> SamlCredential {
     SamlCredential::from_pem(sample!("ec.key"), sample!("ec.crt")).unwrap()
 }
 
-/// The key that signs.
+/// Returns the IdP's active signing key.
 pub(crate) fn stored_idp_key() -> StoredSamlKey {
     StoredSamlKey {
         state: SamlKeyState::Active,
@@ -55,7 +55,7 @@ pub(crate) fn stored_idp_key() -> StoredSamlKey {
     }
 }
 
-/// The key of [`sp_key`] for the cluster.
+/// Returns [`sp_key`] in the form in which the cluster stores keys.
 pub(crate) fn stored_sp_key() -> StoredSamlKey {
     StoredSamlKey {
         state: SamlKeyState::Published,
@@ -64,7 +64,7 @@ pub(crate) fn stored_sp_key() -> StoredSamlKey {
     }
 }
 
-/// The key of [`untrusted_key`] for the cluster.
+/// Returns [`untrusted_key`] in the form in which the cluster stores keys.
 pub(crate) fn stored_ec_key() -> StoredSamlKey {
     StoredSamlKey {
         state: SamlKeyState::Published,
@@ -73,31 +73,32 @@ pub(crate) fn stored_ec_key() -> StoredSamlKey {
     }
 }
 
-/// A node that knows applications.
 pub(crate) struct SamlFixture {
     pub(crate) cluster: TestCluster,
     _folder: tempfile::TempDir,
 }
 
 impl SamlFixture {
-    /// The wiki signs its requests. `logout` has its `SingleLogoutService`.
+    /// Starts with an SP that signs its requests. `logout` is its `SingleLogoutService` element.
     pub(crate) async fn start(logout: &str) -> Self {
         Self::with_metadata(&sp_metadata(WIKI, logout)).await
     }
 
-    /// The wiki does not promise to sign its requests.
+    /// Starts with an SP whose metadata lacks `AuthnRequestsSigned`.
     pub(crate) async fn start_without_signatures() -> Self {
         Self::with_metadata(&sp_metadata(WIKI, "").replace(" AuthnRequestsSigned=\"true\"", ""))
             .await
     }
 
-    /// The node keeps documents, such as second factors. The definition of the wiki also has these members.
+    /// Starts a node that stores documents, such as MFA records. `members` is added to the SP's
+    /// definition.
     pub(crate) async fn start_with_documents(members: &str) -> Self {
         let fields = format!(", {members}");
         Self::start_node((&sp_metadata(WIKI, ""), &fields), vec![], true).await
     }
 
-    /// Beside the wiki, shops have their metadata on loopback, signed by the key of this certificate.
+    /// Also registers the SPs `https://shop…`, whose metadata is fetched from loopback and verified
+    /// with `certificate`.
     pub(crate) async fn with_remote_metadata(metadata_url: &str, certificate: &str) -> Self {
         let loopback = ("outbound.private_networks", "127.0.0.0/8");
         let fixture = Self::start_node((&sp_metadata(WIKI, ""), ""), vec![loopback], true).await;
@@ -126,7 +127,8 @@ impl SamlFixture {
         Self::with_definition(metadata, "", vec![]).await
     }
 
-    /// `fields` are further members of the definition, each behind a comma, and `settings` those of the node.
+    /// `fields` has additional members of the definition, each preceded by a comma. `settings`
+    /// configures the node.
     pub(crate) async fn with_definition(
         metadata: &str,
         fields: &str,
@@ -143,7 +145,7 @@ impl SamlFixture {
         Self::start_nodes(1, wiki, settings, documents).await
     }
 
-    /// Only a single node can keep documents.
+    /// `documents` is supported only with a single node.
     pub(crate) async fn start_nodes(
         nodes: usize,
         (metadata, fields): (&str, &str),
@@ -190,7 +192,7 @@ impl SamlFixture {
         fixture
     }
 
-    /// Signs with these keys, and reads metadata again.
+    /// Replaces the signing keys and reloads the metadata on all nodes.
     pub(crate) fn refresh(&self, keys: &[StoredSamlKey]) {
         let keys: Vec<_> = keys.iter().map(|key| key.to_text().into()).collect();
         for node in &self.cluster.nodes {
@@ -227,7 +229,8 @@ impl SamlFixture {
         }
     }
 
-    /// Sends a request that must be refused: by a page of Castor that leads nowhere, with a record, and at once.
+    /// Asserts that a message is rejected quickly, with an audit event and an error page that does
+    /// not redirect.
     pub(crate) async fn assert_rejected(&self, name: &str, message: EncodedMessage) {
         // A machine that is busy with other tests may make the node unready for a moment.
         let handle = &self.cluster.nodes[0].handle;
@@ -256,7 +259,7 @@ impl SamlFixture {
     }
 }
 
-/// How a message is sent.
+/// A message that is encoded for a binding.
 pub(crate) enum EncodedMessage {
     Redirect(String),
     Post(&'static str, Vec<(String, String)>),
@@ -275,7 +278,8 @@ pub(crate) fn url(path: &str) -> String {
     format!("https://sso.example.edu{path}")
 }
 
-/// `logout` stands where a `SingleLogoutService` and a `NameIDFormat` belong.
+/// Builds SP metadata. `elements` is inserted where `SingleLogoutService` and `NameIDFormat`
+/// belong.
 pub(crate) fn sp_metadata(entity_id: &str, elements: &str) -> String {
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{entity_id}">
@@ -291,12 +295,12 @@ pub(crate) fn sp_metadata(entity_id: &str, elements: &str) -> String {
     )
 }
 
-/// The text of a good request for `path`, in the form in which it can be signed.
+/// Builds a valid, unsigned `AuthnRequest` for the endpoint at `path`.
 pub(crate) fn request(path: &str) -> CanonicalXml {
     request_with(&[("Destination", &url(path))])
 }
 
-/// A request with these attributes in place of the usual ones; an empty value removes one.
+/// Builds an `AuthnRequest` with these attributes added or replaced. An empty value removes one.
 pub(crate) fn request_with(changes: &[(&str, &str)]) -> CanonicalXml {
     request_from(WIKI, changes)
 }
@@ -322,7 +326,7 @@ pub(crate) fn request_from(issuer: &str, changes: &[(&str, &str)]) -> CanonicalX
     })
 }
 
-/// A redirect to `path` with a message and its signature.
+/// Encodes and signs a request for the HTTP-Redirect binding.
 pub(crate) fn encode_redirect(
     path: &str,
     text: &str,
@@ -333,23 +337,23 @@ pub(crate) fn encode_redirect(
         .unwrap()
 }
 
-/// A message with its signature inside.
+/// Adds an enveloped signature.
 pub(crate) fn sign_xml(draft: CanonicalXml, key: &SamlCredential) -> String {
     sign(draft, key).unwrap().into_text()
 }
 
-/// A form with a message.
+/// Encodes a request for the HTTP-POST binding.
 pub(crate) fn encode_post(path: &'static str, text: &str) -> EncodedMessage {
     let fields = binding::post::form_fields(SamlMessageKind::Request, text, None);
     EncodedMessage::Post(path, fields)
 }
 
-/// The response in a page that sends its form by itself.
+/// Extracts the SAML response from an auto-submitting form.
 pub(crate) fn extract_response(response: &TestResponse) -> Element {
     extract_message(response, SamlMessageKind::Response)
 }
 
-/// The message in a page that sends its form by itself.
+/// Extracts a SAML message from an auto-submitting form.
 pub(crate) fn extract_message(response: &TestResponse, kind: SamlMessageKind) -> Element {
     assert_eq!(response.status, StatusCode::OK, "{response:?}");
     let (_, rest) = response
@@ -362,7 +366,6 @@ pub(crate) fn extract_message(response: &TestResponse, kind: SamlMessageKind) ->
     parse(&text, &XmlLimits::MESSAGE).unwrap()
 }
 
-/// A request to sign out.
 pub(crate) fn logout_request(name_id: NameId, index: &str, time: Timestamp) -> LogoutRequest {
     LogoutRequest {
         header: MessageHeader {

@@ -1,4 +1,4 @@
-//! The keys that sign, as operators change them.
+//! Tests the rotation of SAML signing keys.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ async fn post_keys(operators: &AdminRouters, path: &str, body: Value) -> (u16, V
     (code, serde_json::from_str(&text).unwrap_or_default())
 }
 
-/// The keys by their ids, with their states.
+/// Returns the id and state of each key.
 async fn list_keys(operators: &AdminRouters) -> Vec<(String, String)> {
     let path = "/admin/v1/saml";
     let (_, text) = operators

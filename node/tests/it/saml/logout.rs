@@ -1,4 +1,4 @@
-//! Requests to sign out: those of the application end the session, and no others do.
+//! Tests SAML single logout, initiated by the SP or by the IdP.
 
 use axum::http::StatusCode;
 use castor_saml::binding::{self, SamlMessageKind};
@@ -25,12 +25,11 @@ fn slo_element(binding: &str) -> String {
     format!("<SingleLogoutService Binding=\"{binding}\" Location=\"{SP_SLO_URL}\"/>")
 }
 
-/// Signs in at the application. Returns the name and the index that it learns.
+/// Logs in to the SP. Returns the NameID and session index that it receives.
 async fn log_in(fixture: &SamlFixture, browser: &mut Browser) -> (NameId, String) {
     log_in_with(fixture, browser, request(REDIRECT_SSO).text()).await
 }
 
-/// The same with this request.
 async fn log_in_with(
     fixture: &SamlFixture,
     browser: &mut Browser,
@@ -102,14 +101,15 @@ async fn forged_request_ends_no_session() {
             signed_by_sp(request(REDIRECT_SLO).text()),
         ),
     ] {
-        // The page would be the same without a session, so the browser with the session asks, too.
+        // Also send it from the browser that has the session, because the error page alone does not
+        // show that the session survives.
         if let EncodedMessage::Redirect(url) = &encoded {
             fixture.get(&mut browser, url).await;
         }
         fixture.assert_rejected(label, encoded).await;
         assert!(is_logged_in(&fixture, &mut browser).await, "{label}");
     }
-    // Another person, or another session.
+    // Requests for another user or another session have no effect.
     let mut other = name.clone();
     other.value.push('x');
     for request in [
@@ -204,7 +204,7 @@ async fn front_channel_logout_visits_sp_and_returns() {
         let fixture = SamlFixture::start(&slo_element(binding_name)).await;
         let mut browser = Browser::new();
         let (name, index) = log_in(&fixture, &mut browser).await;
-        // Signing in again replaces the session. The application still knows the old one.
+        // Reauthentication replaces the session, while the SP keeps the old session index.
         let router = &fixture.cluster.nodes[0].router;
         browser.log_in(router, "/cas/login?renew=true").await;
         let reply = fixture.get(&mut browser, "/cas/logout").await;
@@ -217,7 +217,7 @@ async fn front_channel_logout_visits_sp_and_returns() {
         assert_eq!(request.name_id, name);
         assert_eq!(request.session_indexes, [index]);
         assert!(!is_logged_in(&fixture, &mut browser).await);
-        // Whatever the application answers, the browser goes on.
+        // The logout continues regardless of the SP's response.
         let callback = format!("{REDIRECT_SLO}?SAMLResponse=x");
         let page = fixture.get(&mut browser, &callback).await;
         assert!(page.body.contains("You are signed out"), "{page:?}");
@@ -245,11 +245,11 @@ async fn request_without_cookies_is_resent_from_own_origin() {
     let (name, index) = log_in(&fixture, &mut browser).await;
     let request = logout_request(name, &index, now());
     let url = encode_redirect(REDIRECT_SLO, request.write().text(), None, &sp_key());
-    // Outside the prefix there are no cookies.
+    // The browser sends no cookies to paths outside the prefix.
     let (_, root) = url.split_once("/cas").unwrap();
     let reply = fixture.get(&mut Browser::new(), root).await;
     assert_eq!(reply.header("location"), url);
-    // Nor are there any with the form of another site.
+    // It sends none with a cross-site POST either.
     let signed = sign_xml(request.write(), &sp_key());
     let fields = binding::post::form_fields(SamlMessageKind::Request, &signed, None);
     let fields: Vec<_> = fields
@@ -272,7 +272,7 @@ async fn request_without_cookies_is_resent_from_own_origin() {
     assert!(!is_logged_in(&fixture, &mut browser).await);
 }
 
-/// Applications with a number at the end of their entity ids, in one document.
+/// Builds metadata with one SP per element of `logouts`. Each entity id ends in its index.
 fn aggregate_metadata(logouts: &[&str]) -> String {
     let entity =
         |(number, logout): (usize, &&str)| sp_metadata(&format!("{WIKI}/{number}"), logout);
@@ -282,7 +282,7 @@ fn aggregate_metadata(logouts: &[&str]) -> String {
     )
 }
 
-/// Signs in at one of [`aggregate_metadata`] applications.
+/// Logs in to one of the SPs from [`aggregate_metadata`].
 async fn log_in_to_sp(
     fixture: &SamlFixture,
     browser: &mut Browser,
@@ -293,7 +293,7 @@ async fn log_in_to_sp(
     log_in_with(fixture, browser, request.write().text()).await
 }
 
-/// The message in a redirect to an application.
+/// Decodes the message in a redirect to the SP.
 fn decode_redirect(reply: &TestResponse) -> Element {
     let (destination, query) = reply.header("location").split_once('?').unwrap();
     assert_eq!(destination, SP_SLO_URL);
@@ -429,7 +429,7 @@ async fn failure_to_notify_sp_is_audited() {
     cluster.wait_until("the record has it", is_audited).await;
 }
 
-/// Its metadata has an address on loopback, which no node calls for it.
+/// The SOAP endpoint is on loopback, which nodes do not call on the basis of metadata.
 #[tokio::test]
 async fn front_channel_is_used_if_soap_endpoint_is_private() {
     let application = LogoutReceiver::start().await;
@@ -463,7 +463,7 @@ async fn logout_works_with_imported_name_id() {
             .await;
         assert_eq!(reply, (200, r#"{"changed":1}"#.to_owned()));
     };
-    // The users file can have both.
+    // The users file can have names that differ only in case.
     import("CasUser", "c29tZWJvZHk").await;
     let (name, _) = log_in(&fixture, &mut Browser::new()).await;
     assert_eq!(name.value, "casuser");

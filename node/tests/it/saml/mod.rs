@@ -1,4 +1,4 @@
-//! The SAML identity provider: what it does with the messages of an application, and with those of strangers.
+//! Tests the SAML 2 identity provider with valid and forged messages.
 
 mod contexts;
 mod definitions;

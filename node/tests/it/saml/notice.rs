@@ -1,4 +1,4 @@
-//! What people are told before an application learns something about them.
+//! Tests the notice that users see before attributes are released to an SP.
 
 use castor_saml::message::AuthnRequest;
 use castor_saml::namespace::ASSERTION;
@@ -22,7 +22,7 @@ const UI_INFO: &str = r#"<Extensions><UIInfo xmlns="urn:oasis:names:tc:SAML:meta
     <Logo width="99" height="99">https://cdn.example.com/logo.png</Logo>
     <Logo width="16" height="16">data:image/png;base64,AAAA</Logo></UIInfo></Extensions><KeyDescriptor>"#;
 
-/// The members of a definition that releases the mail address and the groups. `more` are those of its policy.
+/// Returns a definition member that releases `mail` and `memberOf`. `extra` is added to the policy.
 pub(super) fn release_policy(extra: &str) -> String {
     format!(
         r#", "attributeReleasePolicy": {{"@class": "org.apereo.cas.services.ReturnAllowedAttributeReleasePolicy",
@@ -40,7 +40,8 @@ async fn start_fixture(
 }
 
 impl SamlFixture {
-    /// The first page for a request, after the password if that is wanted. The nodes take turns.
+    /// Sends a request, logs in if necessary, and returns the next page. Redirects go to the nodes
+    /// in turn.
     async fn start_sso(&self, browser: &mut Browser, request: &AuthnRequest) -> TestResponse {
         let routers: Vec<_> = self
             .cluster
@@ -58,7 +59,6 @@ impl SamlFixture {
         follow(browser, &routers, response).await
     }
 
-    /// Presses the button of a notice.
     async fn confirm_notice(&self, browser: &mut Browser, page: &TestResponse) -> TestResponse {
         let execution = page.execution();
         let digest = hidden_field(page, "<form", "shown");
@@ -189,7 +189,7 @@ async fn definition_overrides_setting_and_empty_release_has_no_notice() {
             SamlFixture::with_definition(&sp_metadata(WIKI, ""), &fields, settings.to_vec()).await;
         let page = fixture.start_sso(&mut Browser::new(), &request()).await;
         assert_eq!(is_notice(&page), expects_notice, "{fields} {settings:?}");
-        // The metadata has no name.
+        // The metadata has no display name, so the definition's name is shown.
         assert!(page.body.contains("<strong>Wiki</strong>"), "{}", page.body);
     }
 }

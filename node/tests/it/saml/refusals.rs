@@ -1,4 +1,4 @@
-//! Requests for a sign-in that nobody may be able to use against people.
+//! Tests that forged, misdirected and malformed authentication requests are rejected.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -17,12 +17,12 @@ use crate::util::Browser;
 use crate::util::cas_fixture::encode;
 use crate::util::operators::AdminCaller;
 
-/// A redirect with the signature of the application.
+/// Encodes `text` as a redirect that is signed by the SP.
 fn signed_redirect(text: &str) -> EncodedMessage {
     EncodedMessage::Redirect(encode_redirect(REDIRECT_SSO, text, None, &sp_key()))
 }
 
-/// The same for a request with other attributes.
+/// Builds a signed redirect for a request with modified attributes.
 fn signed_redirect_with(changes: &[(&str, &str)]) -> EncodedMessage {
     let destination = url(REDIRECT_SSO);
     let changes: Vec<_> = [("Destination", destination.as_str())]
@@ -184,7 +184,7 @@ async fn refusal_details_are_searchable_by_sp() {
             panic!("a redirect")
         };
         fixture.get(&mut Browser::new(), &url).await;
-        // It waits for what is being written.
+        // Wait until the audit events are written.
         assert!(!fixture.cluster.audit_events(0).is_empty());
         let path = "/admin/v1/refusals?limit=1&application=wiki.example.edu";
         let (_, refusals) = operators

@@ -1,4 +1,4 @@
-//! An application whose metadata a server has: what people and operators see of it.
+//! Tests what users and operators see when an SP's metadata is fetched from a server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -62,7 +62,7 @@ async fn refused_acs_url_is_reported_with_metadata_age() {
         assert_eq!(response.status.is_redirection(), is_served, "{response:?}");
     }
     assert_eq!(fetches.load(Ordering::Relaxed), 1);
-    // Only what is written can be found.
+    // Wait until the audit events are written.
     fixture.cluster.audit_events(0);
     let (operators, path) = (
         &fixture.cluster.nodes[0].operators,
@@ -92,7 +92,7 @@ async fn mdq_outage_is_a_temporary_error() {
     let response = fixture.get(&mut Browser::new(), &path).await;
     assert!(response.status.is_server_error(), "{response:?}");
     assert!(response.body.contains("Please try again"), "{response:?}");
-    // Only what is written can be found.
+    // Wait until the audit events are written.
     fixture.cluster.audit_events(0);
     let operators = &fixture.cluster.nodes[0].operators;
     let path = "/admin/v1/refusals?limit=1";

@@ -1,4 +1,4 @@
-//! Sign-ins at an application that speaks SAML.
+//! Tests SP-initiated SSO.
 
 use axum::http::StatusCode;
 use castor_saml::binding::{SamlMessageKind, post};
@@ -37,7 +37,7 @@ async fn response_matches_request_and_escapes_relay_state() {
     assert!(page.body.contains("&lt;script&gt;alert"), "{}", page.body);
     assert!(!page.headers.values().any(|value| value == "a=b"));
 
-    // With the session, the next application needs no page.
+    // With a session, the next request needs no login.
     let sso = fixture.get(&mut browser, &path).await;
     assert!(
         extract_response(&sso)
@@ -148,7 +148,7 @@ async fn simple_sign_binding_is_supported() {
             .required_child(ASSERTION, "Assertion")
             .is_ok()
     );
-    // As in Apereo CAS, the address also takes what a redirect brings.
+    // As in Apereo CAS, this endpoint also accepts the HTTP-Redirect binding.
     let redirect = encode_redirect(path, &text, None, &sp_key());
     let page = fixture.get(&mut browser, &redirect).await;
     assert!(
@@ -205,7 +205,7 @@ async fn passive_request_returns_no_passive() {
     }
 }
 
-/// Microsoft 365 signs with SHA-1 and does not say for whom the request is.
+/// Microsoft 365 signs with SHA-1 and omits `Destination`.
 #[tokio::test]
 async fn optional_signature_may_be_weak_but_not_invalid() {
     let fixture = SamlFixture::start_without_signatures().await;

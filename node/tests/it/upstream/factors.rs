@@ -1,4 +1,5 @@
-//! What a provider has proved counts by its table. Otherwise Castor asks for its own factor.
+//! Tests MFA at an external IdP, which applies as its `factors` table maps it. Otherwise Castor
+//! prompts for a local factor.
 
 use castor_util::clock::Clock;
 use serde_json::json;

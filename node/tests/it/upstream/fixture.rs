@@ -1,4 +1,5 @@
-//! Nodes with providers, and a server on loopback that answers for these.
+//! The fixture of the upstream tests: nodes with external IdPs, and a mock server on loopback that
+//! plays those IdPs.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -15,11 +16,11 @@ use crate::util::cas_fixture::between;
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 pub(crate) const BASE_URL: &str = "https://sso.example.edu/cas";
-/// Gets all attributes, and its login page.
+/// A service that receives all attributes. `LOGIN` is its login path.
 pub(crate) const SERVICE_URL: &str = "https://app.example.edu/";
 pub(crate) const LOGIN: &str = "/cas/login?service=https%3A%2F%2Fapp.example.edu%2F";
 pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
-/// The rules of a provider whose people have accounts, and of one whose people have none.
+/// The settings of an IdP whose users have local accounts. With `EXTERNAL_USERS` they have none.
 pub(crate) const LOCAL_ACCOUNTS: &str =
     r#"user = "upn", user_pattern = '([a-z0-9]+)@example\.edu', account = "required""#;
 pub(crate) const EXTERNAL_USERS: &str = r#"user = "sub", prefix = "{name}:", account = "none""#;
@@ -28,7 +29,7 @@ const DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredSer
     "serviceId": "^https://app\\.example\\.edu/.*",
     "attributeReleasePolicy": {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"}}"#;
 
-/// What the server answers at each path, and the requests so far. It is silent at other paths.
+/// The response for each path, and the requests received. Requests to other paths hang.
 #[derive(Default)]
 struct MockIdpState {
     responses: HashMap<String, (u16, String)>,
@@ -37,19 +38,19 @@ struct MockIdpState {
 
 pub(crate) struct UpstreamFixture {
     pub(crate) cluster: TestCluster,
-    /// The address of the server.
+    /// The URL of the mock server.
     pub(crate) url: String,
     mock: Arc<Mutex<MockIdpState>>,
     _folder: tempfile::TempDir,
 }
 
-/// The table of a provider of OpenID Connect.
+/// Returns the `authn.upstream` table of an OIDC provider.
 pub(crate) fn oidc_idp(name: &str, rules: &str) -> String {
     let connection = r#"oidc = { issuer = "{url}/{name}", client_id = "castor", client_secret_file = "{folder}/secret" }"#;
     format!(r#"name = "{name}", {connection}, {rules}"#).replace("{name}", name)
 }
 
-/// A definition for `https://NAME.example.edu/` with further members.
+/// Returns a definition for `https://NAME.example.edu/` with additional members.
 pub(crate) fn cas_definition(id: u32, name: &str, members: Value) -> &'static str {
     let mut all = json!({
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": id, "name": name,
@@ -65,13 +66,13 @@ pub(crate) fn login_for(name: &str) -> String {
     LOGIN.replace("app.", &format!("{name}."))
 }
 
-/// A parameter of the address to which an answer leads.
+/// Returns a query parameter of the `Location` header.
 pub(crate) fn redirect_param(response: &TestResponse, name: &str) -> Option<String> {
     let (_, query) = response.header("location").split_once('?')?;
     form::find_single(query.as_bytes(), name)
 }
 
-/// The address of the link with this text.
+/// Returns the target of the link with this text.
 pub(crate) fn find_link(page: &TestResponse, text: &str) -> String {
     let (before, _) = page
         .body
@@ -82,7 +83,7 @@ pub(crate) fn find_link(page: &TestResponse, text: &str) -> String {
     url.replace("https://sso.example.edu", "")
 }
 
-/// Asserts that nobody is signed in, and that the page says this.
+/// Asserts that no session was created and that the page contains `message`.
 #[track_caller]
 pub(crate) fn assert_refused(response: &TestResponse, message: &str) {
     assert!(
@@ -96,7 +97,8 @@ pub(crate) fn signing_keys() -> Vec<PrivateJwk> {
 }
 
 impl UpstreamFixture {
-    /// `tables` are those of `authn.upstream`, in which `{url}` is the server and `{folder}` has the files.
+    /// `tables` are the entries of `authn.upstream`. In them, `{url}` stands for the mock server
+    /// and `{folder}` for the folder with the secret, key and metadata.
     pub(crate) async fn start(size: usize, tables: &[String], mut options: ClusterOptions) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let key = concat!(
@@ -136,7 +138,7 @@ impl UpstreamFixture {
         }
     }
 
-    /// One node.
+    /// Starts one node.
     pub(crate) async fn with_idps(tables: &[String]) -> Self {
         Self::start(1, tables, ClusterOptions::default()).await
     }
@@ -154,7 +156,7 @@ impl UpstreamFixture {
             .insert(path.to_owned(), response);
     }
 
-    /// The query and the body of each request to a path.
+    /// Returns the query and body of each request to `path`.
     pub(crate) fn requests_to(&self, path: &str) -> Vec<String> {
         let mock = self.mock.lock().unwrap();
         let requests = mock.requests.iter().filter(|(uri, _)| uri.path() == path);
@@ -163,7 +165,7 @@ impl UpstreamFixture {
             .collect()
     }
 
-    /// Follows the link to a provider on this login page.
+    /// Selects the IdP `name` on the login page at `login`.
     pub(crate) async fn redirect_to_idp(
         &self,
         browser: &mut Browser,
@@ -175,7 +177,8 @@ impl UpstreamFixture {
         browser.get(self.router(0), &path).await
     }
 
-    /// A token of the provider `name` with these claims besides the usual ones; `null` removes one.
+    /// Signs a token of the IdP `name`. `claims` overrides the defaults, and `null` removes a
+    /// claim.
     pub(crate) fn sign_token(&self, name: &str, kind: JwtKind, claims: &Value) -> String {
         let now = Clock::system().wall_ms() / 1000;
         let mut all = json!({
@@ -188,7 +191,7 @@ impl UpstreamFixture {
         jws::sign(kind, all, &key.kid, &key.key).unwrap()
     }
 
-    /// Lets a provider sign in whom it was sent in `away`. Returns the address at which they come back.
+    /// Makes the IdP approve the authorization request in `redirect`. Returns the callback path.
     pub(crate) fn approve_login(
         &self,
         name: &str,
@@ -208,7 +211,7 @@ impl UpstreamFixture {
         format!("/cas/login/{name}?code=c0de&state={state}&iss={issuer}")
     }
 
-    /// The whole way, with the return to another node if there is one.
+    /// Runs the whole login. The callback goes to a second node if there is one.
     pub(crate) async fn log_in(
         &self,
         browser: &mut Browser,
@@ -224,7 +227,7 @@ impl UpstreamFixture {
             .await
     }
 
-    /// What the application learns by the ticket in this answer.
+    /// Validates the ticket in `response` and returns the body of the validation response.
     pub(crate) async fn validate_ticket(&self, response: &TestResponse) -> String {
         let ticket = response
             .ticket()
@@ -250,7 +253,7 @@ impl UpstreamFixture {
             .is_some()
     }
 
-    /// The text of the newest refusal at any node.
+    /// Returns the detail of the last `AUTHENTICATION_FAILED` event, reading the nodes in order.
     pub(crate) fn last_refusal(&self) -> String {
         let events = (0..self.cluster.nodes.len()).flat_map(|node| self.cluster.audit_events(node));
         let mut failed = events.filter(|event| event["action"] == "AUTHENTICATION_FAILED");

@@ -1,4 +1,4 @@
-//! The choice of ways, and what definitions allow.
+//! Tests the choice of login methods, and how service definitions restrict it.
 
 use serde_json::{Value, json};
 
@@ -128,7 +128,8 @@ async fn session_applies_only_where_its_method_is_allowed() {
         .await;
     assert_refused(&posted, "Continue with Other");
 
-    // The definition has changed since the ticket was issued, or a program has asked for it.
+    // Such a ticket can exist if the definition changed after it was issued, or if an API client
+    // requested it.
     let tickets = &fixture.cluster.nodes[0].tickets;
     let id = fixture.cluster.nodes[0]
         .handle

@@ -1,4 +1,4 @@
-//! Signing out, in both directions.
+//! Tests logout with an external OIDC provider, in both directions.
 
 use castor_oidc::jws::JwtKind;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Signing in at other providers. The providers here say whatever a test wants; `make clients` tries real ones.
+//! Tests login at external IdPs. The IdPs here are scripted mocks; `make clients` tests real ones.
 
 mod factors;
 pub(crate) mod fixture;

@@ -1,4 +1,4 @@
-//! Nobody gets another person's account, whatever a provider says.
+//! Tests that no claims of an external IdP give access to another user's account.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ async fn idp_can_assert_only_names_matching_its_pattern() {
 async fn email_must_be_verified_and_in_idp_domain() {
     let rules = r#"user = "email", domains = ["example.edu"], user_pattern = '(.+)@.+', account = "required""#;
     let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", rules)]).await;
-    // What userinfo has verified is another address than that of the token.
+    // Userinfo verifies a different address than the one in the ID token.
     let other = json!({ "sub": "4711", "email": "eve@example.edu", "email_verified": true });
     fixture.set_response("/a/userinfo", 200, other);
     for (email, verified) in [
@@ -112,7 +112,6 @@ async fn unverified_email_is_not_released() {
     }
 }
 
-/// A directory that does not answer.
 struct UnavailableDirectory;
 
 impl Authenticator for UnavailableDirectory {

@@ -1,4 +1,4 @@
-//! The way to a provider of OpenID Connect and back.
+//! Tests login at an external OpenID Connect provider.
 
 use std::time::Duration;
 
@@ -433,7 +433,7 @@ async fn forced_authentication_is_requested_and_verified() {
                 .contains("isFromNewLogin>true<")
         );
     }
-    // Somebody at an open browser has taken `renew` out of the address.
+    // An attacker at an unattended browser removes `renew` from the login URL.
     let response = fixture
         .log_in(
             &mut Browser::new(),

@@ -1,4 +1,4 @@
-//! GitHub, another CAS server, and a proxy that vouches.
+//! Tests login through GitHub, another CAS server, and an authenticating proxy.
 
 use castor_web::form;
 use serde_json::json;

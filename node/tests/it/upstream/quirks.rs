@@ -1,4 +1,4 @@
-//! What real IdPs do beside the standard flow.
+//! Tests the deviations of real IdPs from the standard flow.
 
 use castor_oidc::jws::JwtKind;
 use serde_json::json;
@@ -9,7 +9,6 @@ use crate::util::{Browser, ClusterOptions, TestResponse};
 const VIA_IDP_A: (&str, &str) = ("a", LOGIN);
 const GIVEN_NAME_MAPPING: &str = r#"attributes = { given_name = "givenName" }"#;
 
-/// Returns from the IdP with an error.
 async fn return_with_error(
     fixture: &UpstreamFixture,
     browser: &mut Browser,
@@ -41,7 +40,7 @@ async fn userinfo_failure_only_loses_its_claims() {
         options,
     )
     .await;
-    // 0 never answers.
+    // Status 0 makes the mock hang.
     for status in [401, 500, 0] {
         fixture.set_response("/a/userinfo", status, "");
         let mut browser = Browser::new();

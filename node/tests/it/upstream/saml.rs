@@ -1,4 +1,4 @@
-//! A provider of SAML 2, and a federation of them.
+//! Tests login at an external SAML 2 IdP, alone or in a federation.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ fn entity(domain: &str) -> String {
     )
 }
 
-/// Two universities.
+/// Returns the metadata of the IdPs `a.edu` and `b.edu`.
 pub(super) fn metadata() -> String {
     let both = entity("a.edu") + &entity("b.edu");
     format!(
@@ -77,7 +77,7 @@ fn idp_config(settings: &str) -> [String; 1] {
     )]
 }
 
-/// The message to which an answer leads, which Castor must have signed.
+/// Verifies Castor's signature on a redirect and decodes its message.
 fn decode_signed_redirect(reply: &TestResponse) -> Element {
     let (_, query) = reply
         .header("location")
@@ -109,7 +109,7 @@ fn subject() -> NameId {
     }
 }
 
-/// The response of a university to the request in `away`, with a signed and encrypted assertion.
+/// Builds the IdP's response to the request in `redirect`, with a signed and encrypted assertion.
 pub(crate) fn build_response(domain: &str, redirect: Option<&TestResponse>, eppn: &str) -> String {
     build_response_with_groups(domain, redirect, eppn, &[])
 }
@@ -170,7 +170,8 @@ fn build_response_with_groups(
         .1
 }
 
-/// Posts a response as a browser does that comes from another site: first without cookies, and without `RelayState`.
+/// Posts a response as a browser does from another site: without `RelayState`, and at first without
+/// cookies.
 pub(crate) async fn post_response(
     fixture: &UpstreamFixture,
     node: usize,
@@ -299,7 +300,8 @@ async fn response_replay_is_rejected_on_all_nodes() {
     );
 
     fixture.cluster.net.leave(&fixture.cluster.nodes[0].member);
-    // After 0, 4, 6 and 60 seconds. For the first five, the cookie makes it a double click.
+    // Replay after 0, 4, 6 and 60 seconds. Within five seconds, a replay with the cookie would be
+    // treated as a double click.
     for (seconds, has_cookie) in [(0, false), (4, false), (2, true), (54, true)] {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         let mut attacker = Browser::new();

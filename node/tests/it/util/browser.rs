@@ -1,4 +1,5 @@
-//! A browser: it stores cookies, does not follow redirects, and sends the usual headers.
+//! A simulated browser. It stores cookies and sends the usual headers, but does not follow
+//! redirects.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,7 +10,7 @@ use axum::http::{HeaderMap, Method, Request, StatusCode, header};
 use castor_ops::server::{Peer, PeerAddress};
 use tower::ServiceExt as _;
 
-/// A complete answer.
+/// An HTTP response with its body read into memory.
 #[derive(Debug)]
 pub(crate) struct TestResponse {
     pub(crate) status: StatusCode,
@@ -18,13 +19,12 @@ pub(crate) struct TestResponse {
 }
 
 impl TestResponse {
-    /// A header, empty when absent.
+    /// Returns a header value, or an empty string if it is absent.
     pub(crate) fn header(&self, name: &str) -> &str {
         let value = self.headers.get(name);
         value.map_or("", |value| value.to_str().unwrap())
     }
 
-    /// Whether browsers refuse to show it within another page.
     pub(crate) fn denies_framing(&self) -> bool {
         let policy = self.header("content-security-policy");
         policy.contains("frame-ancestors 'none'")
@@ -61,12 +61,12 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// A browser behind the trusted proxy.
+    /// Creates a browser behind the trusted proxy.
     pub(crate) fn new() -> Self {
         Self::from_address("127.0.0.1:50000")
     }
 
-    /// A browser whose connection comes from an address.
+    /// Creates a browser that connects directly from `address`.
     pub(crate) fn from_address(address: &str) -> Self {
         let address: SocketAddr = address.parse().unwrap();
         Self {
@@ -155,7 +155,7 @@ impl Browser {
         }
     }
 
-    /// Signs in through the form at `path` as `casuser`.
+    /// Logs in as `casuser` through the form at `path`.
     pub(crate) async fn log_in(&mut self, router: &Router, path: &str) -> TestResponse {
         let form = self.get(router, path).await;
         assert_eq!(form.status, StatusCode::OK, "{form:?}");

@@ -1,5 +1,5 @@
-//! The callback of an application for proxy-granting tickets: a TLS listener on loopback that stores all requests. Its
-//! certificate comes from an authority of its own.
+//! A mock callback for proxy-granting tickets: a TLS listener on loopback that records all
+//! requests. It has its own CA.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,6 @@ use tokio_rustls::TlsAcceptor;
 
 use super::TestCluster;
 
-/// A running callback.
 pub(crate) struct PgtCallback {
     pub(crate) port: u16,
     ca_file: tempfile::NamedTempFile,
@@ -23,7 +22,7 @@ pub(crate) struct PgtCallback {
 }
 
 impl PgtCallback {
-    /// Starts the listener. It answers every request with `status`, or not at all if that is empty.
+    /// Starts the listener. It responds to every request with `status`, or hangs if that is empty.
     pub(crate) async fn start(status: &'static str) -> Self {
         let (pem, acceptor) = generate_tls_identity("localhost");
         let ca_file = tempfile::NamedTempFile::new().unwrap();
@@ -65,12 +64,11 @@ impl PgtCallback {
         }
     }
 
-    /// The certificate of its CA.
     pub(crate) fn ca_pem(&self) -> String {
         std::fs::read_to_string(self.ca_file.path()).unwrap()
     }
 
-    /// Makes every node trust its certificate.
+    /// Makes every node trust the callback's CA.
     pub(crate) fn install_ca(&self, cluster: &TestCluster) {
         for node in &cluster.nodes {
             let file: &Path = self.ca_file.path();
@@ -80,14 +78,14 @@ impl PgtCallback {
         }
     }
 
-    /// The first lines of the requests so far.
+    /// Returns the request lines received so far.
     pub(crate) fn requests(&self) -> Vec<String> {
         let requests = self.requests.lock().unwrap();
         let first = |request: &String| request.lines().next().unwrap().to_owned();
         requests.iter().map(first).collect()
     }
 
-    /// A parameter of the newest request.
+    /// Returns a query parameter of the latest request.
     pub(crate) fn parameter(&self, name: &str) -> String {
         let line = self.requests().pop().unwrap();
         let query = line.split_once('?').unwrap().1.split(' ').next().unwrap();

@@ -1,4 +1,4 @@
-//! A node, a signed-in user, and an application with a callback for proxy-granting tickets.
+//! A fixture with one node, a logged-in user, and a callback for proxy-granting tickets.
 
 use super::{Browser, ClusterOptions, PgtCallback, TestCluster, TestResponse};
 
@@ -28,13 +28,13 @@ impl CasFixture {
         }
     }
 
-    /// The answer to an application's request for a path below `/cas`.
+    /// Requests a path under `/cas` without cookies, as a service does.
     pub(crate) async fn get(&self, path: &str) -> TestResponse {
         let router = &self.cluster.nodes[0].router;
         Browser::new().get(router, &format!("/cas{path}")).await
     }
 
-    /// A service ticket of the existing session.
+    /// Obtains a service ticket from the existing session.
     pub(crate) async fn ticket(&mut self, service: &str) -> String {
         let path = format!("/cas/login?service={}", encode(service));
         let router = &self.cluster.nodes[0].router;
@@ -42,7 +42,7 @@ impl CasFixture {
         response.ticket().unwrap()
     }
 
-    /// A service ticket right after a sign-in.
+    /// Obtains a service ticket from a new login.
     pub(crate) async fn fresh_ticket(&self, service: &str) -> String {
         let path = format!("/cas/login?service={}", encode(service));
         let router = &self.cluster.nodes[0].router;
@@ -54,7 +54,7 @@ impl CasFixture {
         format!("https://localhost:{}/pgt", self.callback.port)
     }
 
-    /// A proxy-granting ticket of this application and its PGTIOU, as the callback got them.
+    /// Obtains a PGT for `service`. Returns it with its PGTIOU, as the callback received them.
     pub(crate) async fn pgt(&mut self, service: &str) -> (String, String) {
         let ticket = self.ticket(service).await;
         let (service, url) = (encode(service), encode(&self.pgt_url()));
@@ -65,7 +65,7 @@ impl CasFixture {
         (self.callback.parameter("pgtId"), iou.to_owned())
     }
 
-    /// A proxy ticket of this application for another one.
+    /// Obtains a proxy ticket with which `service` can call `target`.
     pub(crate) async fn proxy_ticket(&mut self, service: &str, target: &str) -> String {
         let (pgt, _) = self.pgt(service).await;
         let path = format!("/proxy?pgt={pgt}&targetService={}", encode(target));
@@ -75,7 +75,7 @@ impl CasFixture {
     }
 }
 
-/// The text between two others.
+/// Returns the text between the first `before` and the following `after`.
 pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(before)?;
     rest.split(after).next()

@@ -31,39 +31,34 @@ use tokio::sync::mpsc;
 use super::operators::AdminRouters;
 use crate::common::{self, ClusterFiles, TOKEN};
 
-/// A cost that is low enough for tests.
 const TEST_HASH_COST: Argon2Cost = Argon2Cost {
     memory_kib: 64,
     passes: 1,
     lanes: 1,
 };
 
-/// The options of a test cluster.
 #[derive(Default)]
 pub(crate) struct ClusterOptions {
     /// `section.key=value`, as on the command line.
     pub(crate) settings: Vec<(&'static str, &'static str)>,
-    /// Sources of further attributes.
     pub(crate) attribute_sources: Vec<castor_config::AttributeSource>,
-    /// Sources of accounts behind the users file.
+    /// Account sources that are tried after the users file.
     pub(crate) authenticators: Vec<Arc<dyn Authenticator>>,
     /// Additional service definitions.
     pub(crate) services: Vec<&'static str>,
-    /// Cost of the users' hashes.
     pub(crate) hash_cost: Option<Argon2Cost>,
     /// Changes to the settings of the engine.
     pub(crate) tune: Option<fn(&mut castor_replication::engine::Config)>,
-    /// Whether the nodes keep documents. In the simulated network they do not exchange them.
+    /// Whether the nodes store documents. On the simulated network they do not replicate them.
     pub(crate) documents: bool,
-    /// Whether the nodes keep documents and talk over QUIC on loopback.
+    /// Whether the nodes store documents and communicate over QUIC on loopback.
     pub(crate) quic: bool,
-    /// Whether operators have no token.
+    /// Whether the operations listener has no token.
     pub(crate) without_token: bool,
-    /// Number of seeds that never answer, so that the nodes stay in their bootstrap for a while.
+    /// The number of seeds that never respond, which keeps the nodes bootstrapping for a while.
     pub(crate) unreachable_seeds: usize,
 }
 
-/// One node.
 pub(crate) struct TestNode {
     pub(crate) router: Router,
     pub(crate) operators: AdminRouters,
@@ -118,7 +113,7 @@ impl TestNode {
         wait_until("the quorum is lost", is_lost).await;
     }
 
-    /// Puts settings of the cluster into force, written as in the file.
+    /// Applies cluster settings, whose values are in TOML syntax.
     pub(crate) async fn apply_settings(&self, settings: &[(&str, &str)]) {
         if let Some(documents) = &self.documents {
             documents.wait_until_caught_up().await;
@@ -154,7 +149,6 @@ impl TestNode {
     }
 }
 
-/// Nodes that are all ready.
 pub(crate) struct TestCluster {
     pub(crate) nodes: Vec<TestNode>,
     pub(crate) net: MemoryNet,
@@ -162,7 +156,7 @@ pub(crate) struct TestCluster {
     _dir: tempfile::TempDir,
 }
 
-/// What `castor.toml` has besides the files.
+/// The settings that every node has in addition to its file paths.
 const CONFIG: &str = "[factors]\nvoters = [\"n1\"]\n\
                       [http]\nrequest_id_header = \"Castor-Request-Id\"\ntrusted_proxies = [\"127.0.0.1\"]\n";
 
@@ -193,12 +187,11 @@ const SERVICES: [&str; 4] = [
 ];
 
 impl TestCluster {
-    /// One node with the defaults.
     pub(crate) async fn single_node() -> Self {
         Self::start(1, ClusterOptions::default()).await
     }
 
-    /// One node whose operations listener has no token.
+    /// Starts one node whose operations listener has no token.
     pub(crate) async fn without_token() -> Self {
         let options = ClusterOptions {
             without_token: true,
@@ -207,7 +200,6 @@ impl TestCluster {
         Self::start(1, options).await
     }
 
-    /// Three nodes with the defaults.
     pub(crate) async fn three_nodes() -> Self {
         Self::start(3, ClusterOptions::default()).await
     }
@@ -315,7 +307,7 @@ impl TestCluster {
         dir
     }
 
-    /// Tells every node that the others are alive, and what they report about themselves.
+    /// Injects gossip that reports all peers as alive to every node.
     async fn gossip(&self) {
         for node in &self.nodes {
             let others = self.nodes.iter().filter(|n| n.member != node.member);
@@ -338,7 +330,7 @@ impl TestCluster {
         wait_until(description, condition).await;
     }
 
-    /// The audit actions of a node, in order.
+    /// Flushes a node's audit log and returns its events in order.
     pub(crate) fn audit_events(&self, node: usize) -> Vec<serde_json::Value> {
         self.audit_text(node)
             .lines()
@@ -351,7 +343,6 @@ impl TestCluster {
         std::fs::read_to_string(&self.nodes[node].audit_file).unwrap()
     }
 
-    /// The names of the audit actions of a node, in order.
     pub(crate) fn audit_actions(&self, node: usize) -> Vec<String> {
         let action = |event: serde_json::Value| event["action"].as_str().unwrap().to_owned();
         self.audit_events(node).into_iter().map(action).collect()
@@ -363,7 +354,8 @@ pub(crate) async fn wait_until(description: &str, condition: impl Fn() -> bool) 
     eventually(description, async || condition().then_some(())).await;
 }
 
-/// Repeats an attempt until it has a result. Gives up after a minute of pauses, which is enough for a busy machine.
+/// Retries `attempt` until it returns a value. Panics after a minute of waiting, which is enough
+/// for a busy machine.
 pub(crate) async fn eventually<T>(
     description: &str,
     mut attempt: impl AsyncFnMut() -> Option<T>,

@@ -1,4 +1,5 @@
-//! A stand-in for Duo: a TLS listener on loopback that checks requests as Duo documents it. It shares no code with Castor's client.
+//! A mock of Duo: a TLS listener on loopback that checks requests against Duo's documentation. It
+//! shares no code with Castor's client.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -21,14 +22,13 @@ use super::{TestCluster, TestResponse};
 const CLIENT_ID: &str = "DISTANDIN00000000001";
 const SECRET: &str = "a-secret-of-forty-characters-for-testing";
 
-/// How the stand-in treats calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DuoHealth {
     #[default]
     Up,
-    /// It answers 503.
+    /// Responds with 503.
     Down,
-    /// It never answers.
+    /// Never responds.
     Unresponsive,
 }
 
@@ -37,14 +37,14 @@ pub(crate) struct MockDuoState {
     pub(crate) health: DuoHealth,
     pub(crate) calls: usize,
     issued: usize,
-    /// The claims of the token for each code that is not used yet.
+    /// The ID token claims for each unredeemed code.
     codes: BTreeMap<String, Value>,
 }
 
 #[derive(Clone)]
 pub(crate) struct MockDuo {
     host: &'static str,
-    /// Has the authority and the secret.
+    /// Holds the CA certificate and the secret.
     folder: Arc<tempfile::TempDir>,
     state: Arc<Mutex<MockDuoState>>,
 }
@@ -80,12 +80,11 @@ impl MockDuo {
         duo
     }
 
-    /// What lets nodes use it.
+    /// Returns the settings that point nodes at this mock.
     pub(crate) fn settings(&self) -> Vec<(&'static str, &'static str)> {
         self.settings_with_secret(SECRET)
     }
 
-    /// The same with another secret.
     pub(crate) fn settings_with_secret(&self, secret: &str) -> Vec<(&'static str, &'static str)> {
         let file = self.folder.path().join("secret");
         let mut options = std::fs::File::options();
@@ -101,7 +100,6 @@ impl MockDuo {
         ]
     }
 
-    /// The certificate of its CA.
     pub(crate) fn ca_pem(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
     }
@@ -118,7 +116,7 @@ impl MockDuo {
         self.state.lock().unwrap()
     }
 
-    /// What the page that leads to Duo asks of it.
+    /// Verifies the link to Duo on `page` and returns the claims of its authorization request.
     pub(crate) fn expect_request(&self, page: &TestResponse) -> Value {
         let link = between(&page.body, "id=\"duo\" href=\"", "\"");
         let link = link.unwrap_or_else(|| panic!("no way to Duo: {page:?}"));
@@ -136,12 +134,12 @@ impl MockDuo {
         request
     }
 
-    /// The person confirms. Returns the path to which the browser goes.
+    /// Approves the request on `page`. Returns the callback path.
     pub(crate) fn allow(&self, page: &TestResponse) -> String {
         self.allow_request(&self.expect_request(page))
     }
 
-    /// The same for a request that a test may have changed.
+    /// Approves `request`, which a test may have modified.
     pub(crate) fn allow_request(&self, request: &Value) -> String {
         let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         let claims = json!({
@@ -157,7 +155,7 @@ impl MockDuo {
         format!("{}&duo_code={code}", callback_path(request))
     }
 
-    /// The person declines.
+    /// Denies the request on `page`. Returns the callback path.
     pub(crate) fn deny(&self, page: &TestResponse) -> String {
         format!(
             "{}&error=access_denied",
@@ -196,7 +194,7 @@ fn callback_path(request: &Value) -> String {
     format!("/cas/duo?state={}", encode(state))
 }
 
-/// Path and form of a request.
+/// Returns the path and form of a POST request.
 async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> Option<(String, Form)> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {

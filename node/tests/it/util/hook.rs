@@ -1,4 +1,4 @@
-//! A login hook: a TLS listener on loopback that answers as a test tells it to.
+//! A mock login hook: a TLS listener on loopback with scripted responses.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::{Arc, Mutex};
@@ -14,13 +14,13 @@ use super::cas_fixture::between;
 
 const SECRET: &str = "a-secret-for-the-hook";
 
-/// The body of the response to a request; `None` to hang.
+/// Returns the response body for a request, or `None` to hang.
 type HookHandler = Box<dyn Fn(&Value) -> Option<Value> + Send>;
 
 #[derive(Clone)]
 pub(crate) struct MockHook {
     url: &'static str,
-    /// Has the CA and the secret.
+    /// Holds the CA certificate and the secret.
     folder: Arc<tempfile::TempDir>,
     handler: Arc<Mutex<HookHandler>>,
     requests: Arc<Mutex<Vec<Value>>>,
@@ -82,7 +82,7 @@ impl MockHook {
         response.map(|body| body.to_string())
     }
 
-    /// What lets nodes use it.
+    /// Returns the settings that point nodes at this mock.
     pub(crate) fn settings(&self) -> Vec<(&'static str, &'static str)> {
         let secret = self.folder.path().join("secret").display().to_string();
         vec![
@@ -92,7 +92,6 @@ impl MockHook {
         ]
     }
 
-    /// The certificate of its CA.
     pub(crate) fn ca_pem(&self) -> String {
         std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
     }

@@ -10,7 +10,6 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 
-/// What was logged.
 #[derive(Clone, Default)]
 pub(crate) struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
@@ -30,7 +29,7 @@ impl CapturedLog {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
 
-    /// The lines about finished requests.
+    /// Returns the log lines for completed requests.
     pub(crate) fn request_lines(&self) -> Vec<serde_json::Value> {
         let parse = |line: &str| -> serde_json::Value { serde_json::from_str(line).unwrap() };
         let text = self.text();
@@ -38,7 +37,7 @@ impl CapturedLog {
         lines.filter(|line| line["message"] == "answered").collect()
     }
 
-    /// Captures the log of this thread, in the format of the program.
+    /// Captures this thread's log in Castor's JSON format until the guard is dropped.
     pub(crate) fn capture(&self, level: LevelFilter) -> tracing::subscriber::DefaultGuard {
         // With a single subscriber, tracing lets the first thread that reaches a log statement decide whether it is
         // enabled, and most tests have no subscriber. With two subscribers, it asks both.

@@ -1,4 +1,4 @@
-//! An application on loopback that accepts logout requests.
+//! A mock service on loopback that receives logout requests.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The requests in order, and the answers to come.
 #[derive(Default)]
 struct ReceiverState {
     bodies: Vec<String>,
-    /// Statuses of the next answers. 0 means no answer; after the last one, each answer is 200.
+    /// The statuses of the next responses, where 0 means no response. When it is empty, the status
+    /// is 200.
     statuses: VecDeque<u16>,
 }
 
-/// An application, which stops with the runtime.
+/// A mock service, which stops with the runtime.
 #[derive(Clone)]
 pub(crate) struct LogoutReceiver {
     pub(crate) address: SocketAddr,
@@ -40,17 +40,17 @@ impl LogoutReceiver {
         format!("http://{}{path}", self.address)
     }
 
-    /// Sets the statuses of the next answers; 0 means no answer.
+    /// Queues the statuses of the next responses. 0 means no response.
     pub(crate) fn queue_statuses(&self, statuses: &[u16]) {
         self.state.lock().unwrap().statuses.extend(statuses);
     }
 
-    /// The logout requests so far, decoded.
+    /// Returns the decoded logout requests received so far.
     pub(crate) fn requests(&self) -> Vec<String> {
         self.posted_values("logoutRequest")
     }
 
-    /// One field of each form so far.
+    /// Returns the value of `field` in each form received so far.
     pub(crate) fn posted_values(&self, field: &'static str) -> Vec<String> {
         let state = self.state.lock().unwrap();
         let decode = |body: &String| {
@@ -63,7 +63,7 @@ impl LogoutReceiver {
 
 async fn serve_connection(mut stream: TcpStream, state: Arc<Mutex<ReceiverState>>) {
     let mut buffer = vec![0; 65_536];
-    // Reads only once, like the strictest application.
+    // Read only once, as the strictest CAS clients do.
     let count = stream.read(&mut buffer).await.unwrap_or(0);
     let text = String::from_utf8_lossy(&buffer[..count]).into_owned();
     let (_, body) = text.split_once("\r\n\r\n").unwrap_or_default();
@@ -80,14 +80,12 @@ async fn serve_connection(mut stream: TcpStream, state: Arc<Mutex<ReceiverState>
     let _ = stream.write_all(response.as_bytes()).await;
 }
 
-/// The text of an element of a logout request.
 pub(crate) fn element_text<'a>(request: &'a str, name: &str) -> &'a str {
     let (_, rest) = request.split_once(&format!("<{name}")).unwrap();
     let (_, rest) = rest.split_once('>').unwrap();
     rest.split('<').next().unwrap()
 }
 
-/// The id of a logout request.
 pub(crate) fn request_id(request: &str) -> &str {
     let (_, rest) = request.split_once(" ID=\"").unwrap();
     rest.split('"').next().unwrap()

@@ -1,4 +1,4 @@
-//! A mail server on loopback that keeps what it takes.
+//! A mock SMTP server on loopback that records the mail it accepts.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -14,10 +14,9 @@ use tokio::net::TcpListener;
 use super::callback::generate_tls_identity;
 use super::cluster::wait_until;
 
-/// The only account there.
 pub(crate) const CREDENTIALS: (&str, &str) = ("castor", "secret");
 
-/// What all connections share.
+/// The state that all connections share.
 #[derive(Clone)]
 struct Mailbox {
     security: MailSecurity,
@@ -26,7 +25,6 @@ struct Mailbox {
     greetings: Arc<Mutex<Vec<String>>>,
 }
 
-/// A running mail server.
 pub(crate) struct MockSmtpServer {
     pub(crate) port: u16,
     ca_file: tempfile::NamedTempFile,
@@ -34,9 +32,14 @@ pub(crate) struct MockSmtpServer {
 }
 
 impl MockSmtpServer {
-    /// Starts it. It answers to the first receivers with `refusals`, to the sender with one that begins with `MAIL`, and to a
-    /// whole mail with one that begins with `LETTER`: nothing stands for no answer, and `slowly` for a late one. It takes all
-    /// other mail. With TLS it wants to know the name and password of [`CREDENTIALS`].
+    /// Starts the server. With TLS it requires [`CREDENTIALS`].
+    ///
+    /// `replies` are used in order, after which all mail is accepted. A reply is for `RCPT` unless
+    /// it has a prefix:
+    ///
+    /// - `MAIL`: the reply to the sender.
+    /// - `LETTER`: the reply to the message data. An empty one closes the connection, and `slowly`
+    ///   accepts the mail after a delay.
     pub(crate) async fn start(security: MailSecurity, replies: &[&'static str]) -> Self {
         let (pem, acceptor) = generate_tls_identity("localhost");
         let ca_file = tempfile::NamedTempFile::new().unwrap();
@@ -74,17 +77,16 @@ impl MockSmtpServer {
         }
     }
 
-    /// The file with the authority of its certificate.
     pub(crate) fn ca_file(&self) -> &Path {
         self.ca_file.path()
     }
 
-    /// The names with which clients have introduced themselves.
+    /// Returns the names that clients have sent with `EHLO`.
     pub(crate) fn greetings(&self) -> Vec<String> {
         self.mailbox.greetings.lock().unwrap().clone()
     }
 
-    /// Waits until it has taken so many mails, and returns all.
+    /// Waits until at least `count` mails have arrived, and returns them all.
     pub(crate) async fn wait_for_mails(&self, count: usize) -> Vec<String> {
         let received = || self.mailbox.mails.lock().unwrap().clone();
         wait_until("the mails arrive", || received().len() >= count).await;
@@ -93,7 +95,7 @@ impl MockSmtpServer {
 }
 
 impl Mailbox {
-    /// The next refusal, if it is for this command.
+    /// Takes the next scripted reply if it is for `command`.
     fn scripted_reply(&self, command: &str) -> Option<&'static str> {
         let mut replies = self.replies.lock().unwrap();
         let next = *replies.front()?;
@@ -108,7 +110,7 @@ impl Mailbox {
         Some(reply)
     }
 
-    /// Takes mail until the client leaves. Returns true if it wants to go on with TLS.
+    /// Serves one SMTP session. Returns `true` if the client sent `STARTTLS`.
     async fn serve<S>(&self, stream: &mut BufReader<S>, is_secure: bool) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,

@@ -1,4 +1,4 @@
-//! Shared parts of these tests.
+//! Fixtures and mock servers that the integration tests share.
 
 pub(crate) mod browser;
 pub(crate) mod callback;

@@ -1,4 +1,4 @@
-//! The listeners of a node for operators, and their clients.
+//! Sends requests to a node's operations listener and admin sockets.
 
 use std::net::SocketAddr;
 
@@ -11,35 +11,34 @@ use tower::ServiceExt as _;
 
 use crate::common::TOKEN;
 
-/// The listeners of a node for operators.
 pub(crate) struct AdminRouters {
     /// The operations listener.
     pub(super) ops: Router,
     /// The administration socket.
     pub(super) socket: Router,
-    /// The socket of the help desk.
+    /// The help desk socket.
     pub(super) help_desk: Router,
 }
 
-/// The clients, each on one of the listeners.
+/// The listener and credentials that a request uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AdminCaller {
-    /// The operations listener, from this machine, with the token.
+    /// The operations listener, from loopback, with the token.
     Token,
-    /// The same with a wrong token.
+    /// The operations listener, from loopback, with a wrong token.
     WrongToken,
-    /// The same without a token.
+    /// The operations listener, from loopback, without a token.
     NoToken,
     /// The operations listener, from another machine, with the token.
     Remote,
-    /// The administration socket, as a process of this machine.
+    /// The administration socket.
     Socket,
-    /// The socket of the help desk, in the same way.
+    /// The help desk socket.
     HelpDesk,
 }
 
 impl AdminRouters {
-    /// Status and text of an answer. A body that looks like JSON is sent as JSON.
+    /// Requests a path under `/cas/actuator`.
     pub(crate) async fn actuator(
         &self,
         caller: AdminCaller,
@@ -51,7 +50,7 @@ impl AdminRouters {
         self.request(caller, method, &path, body).await
     }
 
-    /// The same for any path on these listeners.
+    /// Sends a request and returns status and body. A body that looks like JSON is sent as JSON.
     pub(crate) async fn request(
         &self,
         caller: AdminCaller,
@@ -104,7 +103,7 @@ impl AdminRouters {
         (status, String::from_utf8(body.to_vec()).unwrap())
     }
 
-    /// Status and JSON of the answer to a request with the token.
+    /// Requests an actuator path with the token, and parses the body as JSON.
     pub(crate) async fn actuator_json(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         let (status, text) = self.actuator(AdminCaller::Token, method, path, body).await;
         (status, serde_json::from_str(&text).unwrap_or_default())

@@ -1,15 +1,15 @@
-//! Signs in to Castor's own sites, and reads their forms.
+//! Helpers for logging in to the console and the account page, and for reading their forms.
 
 use axum::Router;
 
 use super::{Browser, TestResponse};
 
-/// A browser that says where its forms come from.
+/// Returns a browser that sends `Sec-Fetch-Site: same-origin`.
 pub(crate) fn browser() -> Browser {
     Browser::new().with_header("sec-fetch-site", "same-origin")
 }
 
-/// Follows redirects within this host, each at the next router.
+/// Follows redirects within Castor, using the routers in turn.
 pub(crate) async fn follow(
     browser: &mut Browser,
     routers: &[&Router],
@@ -26,7 +26,7 @@ pub(crate) async fn follow(
     panic!("it never ends: {response:?}");
 }
 
-/// Opens a page of the console as somebody who signs in on the way.
+/// Opens `path` and logs in with the given credentials.
 pub(crate) async fn open_as(
     browser: &mut Browser,
     routers: &[&Router],
@@ -50,7 +50,7 @@ pub(crate) async fn open_as(
     follow(browser, routers, response).await
 }
 
-/// The value of the first hidden field with this name after a text.
+/// Returns the value of the first field `name` that follows the text `after`.
 pub(crate) fn hidden_field<'a>(page: &'a TestResponse, after: &str, name: &str) -> &'a str {
     let (_, rest) = page
         .body

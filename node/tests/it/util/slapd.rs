@@ -1,6 +1,7 @@
-//! A real OpenLDAP on loopback, which ends with the test.
+//! Runs a real OpenLDAP server on loopback for the duration of a test.
 //!
-//! It has none of the test's output: whoever waits for the end of that would wait for ever if the test were killed.
+//! The server does not inherit the test's output. Otherwise, if the test were killed, the runner
+//! would wait forever for the pipes to close.
 
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -17,10 +18,11 @@ const SUFFIX: &str = "dc=example,dc=edu";
 const ADMIN: &str = "cn=admin,dc=example,dc=edu";
 const SECRET: &str = "change-everything";
 
-/// The password of everybody.
+/// The password of all users.
 pub(crate) const PASSWORD: &str = "Analytical";
 
-/// A port at an address of this machine that no other process uses: the ports of 127.0.0.1 change hands too fast.
+/// Returns a free port on a loopback address that is unique to this process, because ports on
+/// 127.0.0.1 are reused too quickly.
 fn free_address() -> SocketAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     let address = IpAddr::from([127, 64 | high, middle, low]);
@@ -28,7 +30,7 @@ fn free_address() -> SocketAddr {
     listener.local_addr().unwrap()
 }
 
-/// The directory, empty at first.
+/// A directory server, initially without users.
 pub(crate) struct Slapd {
     child: Child,
     pub(crate) url: String,
@@ -37,7 +39,7 @@ pub(crate) struct Slapd {
 }
 
 async fn spawn(folder: &Path, address: SocketAddr) -> Child {
-    // A test that is killed drops nothing. The kernel then ends the program.
+    // A killed test runs no destructors, so let the kernel kill the server.
     let child = Command::new("setpriv")
         .args(["--pdeathsig", "KILL", "--", "/usr/sbin/slapd", "-f"])
         .arg(folder.join("slapd.conf"))
@@ -89,12 +91,11 @@ impl Slapd {
         self.child.wait().unwrap();
     }
 
-    /// Starts it again with the same entries.
+    /// Restarts the server with the same entries.
     pub(crate) async fn restart(&mut self) {
         self.child = spawn(self.folder.path(), self.address).await;
     }
 
-    /// Adds somebody.
     pub(crate) fn add(&self, uid: &str) {
         self.add_with(uid, "");
     }
@@ -127,7 +128,6 @@ impl Slapd {
         self.run("ldapmodify", &[], &change);
     }
 
-    /// Gives somebody another name.
     pub(crate) fn rename(&self, old: &str, new: &str) {
         let (dn, name) = (format!("uid={old},{SUFFIX}"), format!("uid={new}"));
         self.run("ldapmodrdn", &["-r", &dn, &name], "");
@@ -148,7 +148,7 @@ impl Slapd {
         assert!(child.wait().unwrap().success(), "{program} {arguments:?}");
     }
 
-    /// It as a source of accounts.
+    /// Returns an account source that uses this server.
     pub(crate) fn authenticator(&self) -> Arc<dyn Authenticator> {
         let password = self.folder.path().join("password").display().to_string();
         let mut settings = toml::Table::new();

@@ -1,4 +1,4 @@
-//! http-cas-client (npm), as an application, as a proxy, and as an application that the proxy calls.
+//! http-cas-client (npm) as a service, as a proxy, and as the back end that the proxy calls.
 
 use std::fs;
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use crate::support::demo::DemoCluster;
 use crate::support::program::{ExternalProcess, client_file, free_ports, installed_path};
 use crate::support::visitor::Visitor;
 
-/// Both applications of the manual, with the additions of the test.
+/// Combines both examples from the manual with the test's own code.
 fn script_with_settings(demo: &DemoCluster, port: &str, portal: &str, callback: &str) -> String {
     let [application, proxy] = manual_blocks("http-cas-client", "js");
     let added = fs::read_to_string(client_file("http_cas_client.js")).expect("the script");
@@ -83,7 +83,7 @@ fn http_cas_client_supports_login_proxying_and_logout() {
     let groups = json!(["library", "demo"]);
     assert_eq!(profile["attributes"]["memberOf"], groups);
 
-    // The portal calls another application on behalf of the person.
+    // The portal calls the back end on behalf of the user.
     let profile = visitor.visit_json(&format!("http://127.0.0.1:{portal}/"));
     assert_eq!(profile["user"], json!(demo.cluster.username));
     assert_eq!(profile["attributes"]["memberOf"], groups);

@@ -70,7 +70,7 @@ fn deploy(folder: &Path, name: &str, config: &str, page: &str) {
     }
 }
 
-/// The settings with another name for the session cookie, because one browser visits all applications.
+/// Renames the session cookie, because one browser visits all applications.
 fn with_cookie(config: &str, name: &str) -> String {
     let cookie = format!(
         "<session-config><cookie-config><name>{name}</name></cookie-config></session-config>\n"
@@ -84,7 +84,7 @@ fn parameter(element: &str, name: &str, value: &str) -> String {
     )
 }
 
-/// The settings of the manual for each row of its table of variants, with the name of their folder.
+/// Returns the folder name and `web.xml` for each variant in the manual's table.
 fn variants(config: &str, callback: &str) -> Vec<(&'static str, String)> {
     let context = |name, value| {
         assert_documented("Java CAS client", name);
@@ -217,8 +217,8 @@ fn java_clients_support_login_attributes_and_logout() {
     assert_eq!(guest.password_prompts, 0, "nobody is asked");
 
     let mut visitor = Visitor::new(&demo);
-    // The portal calls `/behind` before the person opens it: an application gets the logout request for its newest
-    // ticket.
+    // The portal calls `/behind` before the user opens it, because a service receives the logout
+    // request only for its newest ticket.
     let paths = [
         "", "/guests", "/cas20", "/saml", "/portal", "/behind", "/pac4j",
     ];

@@ -12,7 +12,8 @@ use crate::support::program::client_file;
 const CLIENTS: &str = include_str!("../../../../docs/reference/cas-clients.md");
 const APPLICATIONS: &str = include_str!("../../../../docs/operating/applications.md");
 
-/// The code blocks in one language in the section of a client, in order. Fails unless there are exactly `N`.
+/// Returns the code blocks of `language` in a client's section, in order. Panics unless there are
+/// exactly `N`.
 pub(crate) fn manual_blocks<const N: usize>(client: &str, language: &str) -> [&'static str; N] {
     let blocks: Vec<&str> = code_blocks(section(client), language).collect();
     let count = blocks.len();
@@ -20,7 +21,7 @@ pub(crate) fn manual_blocks<const N: usize>(client: &str, language: &str) -> [&'
     blocks.unwrap_or_else(|_| panic!("{client}: {count} blocks of {language}, not {N}"))
 }
 
-/// Returns `text`, a variant of the settings. Fails if the section of the client does not contain it.
+/// Asserts that the client's section contains `text`, and returns it.
 pub(crate) fn assert_documented<'a>(client: &str, text: &'a str) -> &'a str {
     let is_present = strip_whitespace(section(client)).contains(&strip_whitespace(text));
     assert!(is_present, "{client}: the page does not say {text:?}");
@@ -32,7 +33,8 @@ fn section(client: &str) -> &'static str {
     found.unwrap_or_else(|| panic!("no section {client:?}")).1
 }
 
-/// Applies the pairs in `names`, in order, and then replaces the server of the manual by the demo.
+/// Applies `replacements` in order, and then replaces the manual's server URL and CA file with
+/// those of the demo.
 pub(crate) fn fill_placeholders(
     text: &str,
     demo: &DemoCluster,
@@ -51,7 +53,7 @@ pub(crate) fn fill_placeholders(
     text
 }
 
-/// Writes the service definition from the manual into `folder`, for an application at `origin`.
+/// Writes the manual's service definition into `folder`, for a service at `origin`.
 pub(crate) fn write_definition(folder: &Path, origin: &str) {
     let mut definitions = code_blocks(APPLICATIONS, "json");
     let definition = definitions.next().expect("a definition");
@@ -80,7 +82,6 @@ fn code_blocks<'a>(text: &'a str, language: &str) -> impl Iterator<Item = &'a st
         .filter_map(move |offset| text[offset + length..].split("```").next())
 }
 
-/// The text without white space.
 fn strip_whitespace(text: &str) -> String {
     text.split_whitespace().collect()
 }

@@ -1,7 +1,7 @@
-//! CAS clients of other projects, unchanged from their registries, with three nodes behind nginx.
+//! Tests unmodified third-party CAS clients against three nodes behind nginx.
 //!
-//! Each file tests one client, or two that share a process. With the settings in the manual, an
-//! application must sign people in, get their attributes, and accept the logout request.
+//! Each file tests one client, or two that share a process. With the settings in the manual, a
+//! service must log users in, receive their attributes, and accept the logout request.
 
 mod authen_cas_client;
 mod django_cas_ng;
@@ -14,7 +14,7 @@ pub(crate) mod phpcas;
 mod python_cas;
 mod saml;
 
-/// A service definition for applications on this machine, which may proxy to a callback on `localhost`.
+/// A definition for services on this machine, which may proxy with a callback on `localhost`.
 pub(crate) const PROXY_DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 78,
     "name": "Proxies", "serviceId": "^http://127\\.0\\.0\\.1:\\d+/.*", "evaluationOrder": 0,
     "attributeReleasePolicy": {

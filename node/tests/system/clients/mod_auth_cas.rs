@@ -16,7 +16,7 @@ use crate::support::visitor::Visitor;
 /// The user of Apache's processes when it is started as root.
 const USER: &str = "www-data";
 
-/// The names in the manual for the application, the certificate authorities and the folder of the sessions.
+/// The manual's example values for the service URL, the CA file and the session folder.
 const MANUAL_PLACEHOLDERS: [&str; 3] = [
     "https://wiki.example.org",
     "/etc/ssl/certs/ca-certificates.crt",
@@ -116,7 +116,8 @@ fn virtual_host(demo: &DemoCluster, root: &Path, port: u16, variant: &[&str]) ->
     )
 }
 
-/// The lines that name Apache's user, if this runs as root. That user then owns the folder, such as that of the sessions.
+/// When run as root, gives `folder` to Apache's user and returns the `User` and `Group` directives.
+/// Otherwise returns an empty string.
 pub(super) fn configure_apache_user(folder: &Path) -> String {
     let id = Command::new("id").arg("-u").output().expect("id runs");
     if String::from_utf8_lossy(&id.stdout).trim() != "0" {
@@ -136,7 +137,7 @@ impl Drop for Apache {
     }
 }
 
-/// User, mail and groups, as the application behind Apache gets them.
+/// Returns the user name, mail address and groups that Apache passes to the application.
 fn attributes(response: &BufferedResponse) -> [&str; 3] {
     assert_eq!(response.status, 200, "{}", response.body);
     ["x-seen-user", "x-seen-mail", "x-seen-groups"].map(|name| response.header(name))

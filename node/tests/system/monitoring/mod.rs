@@ -134,7 +134,7 @@ fn promtool(arguments: &[&str]) {
     assert!(output.status.success(), "promtool {arguments:?}: {text}");
 }
 
-/// Waits until the first screen and the alerts show these lines, in any order, and nothing else.
+/// Waits until the dashboard's overview and the alerts show exactly these lines, in any order.
 fn wait_for(prometheus: &Prometheus, expected: &[&str]) {
     let mut expected = expected.to_vec();
     expected.sort_unstable();
@@ -180,7 +180,7 @@ fn overview_lines(prometheus: &Prometheus) -> Vec<String> {
     lines
 }
 
-/// Every query of the dashboard works, needs no recording rule, and calls a node by its name.
+/// Asserts that every dashboard query runs, needs no recording rule, and labels nodes by name.
 fn assert_names_in_all_panels(prometheus: &Prometheus) {
     for query in prometheus.queries(|_| true) {
         assert!(!query.contains(":castor_"), "{query}");

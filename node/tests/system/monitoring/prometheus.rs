@@ -40,7 +40,6 @@ impl Sample {
     }
 }
 
-/// A running Prometheus.
 pub(super) struct Prometheus {
     _process: ExternalProcess,
     _folder: TempDir,
@@ -50,7 +49,7 @@ pub(super) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it, and waits until it answers queries.
+    /// Starts Prometheus and waits until it is ready.
     pub(super) fn start(demo: &DemoCluster) -> Self {
         let folder = tempfile::tempdir().expect("a folder for Prometheus");
         let config = write_config(demo, folder.path());
@@ -80,7 +79,7 @@ impl Prometheus {
         list(&self.api("alerts")["alerts"]).to_vec()
     }
 
-    /// The present result of the panel with this title, which has one query.
+    /// Runs the only query of the panel with this title.
     pub(super) fn panel(&self, title: &str) -> Vec<Sample> {
         let queries = self.queries(|panel| panel["title"] == title);
         assert_eq!(queries.len(), 1, "queries of the panel {title}");
@@ -100,7 +99,7 @@ impl Prometheus {
         targets.map(expand).collect()
     }
 
-    /// The present result of a query.
+    /// Runs an instant query.
     pub(super) fn query(&self, query: &str) -> Vec<Sample> {
         let data = self.api(&format!("query?query={}", encode(query)));
         let sample = |series: &Value| {

@@ -1,4 +1,4 @@
-//! Hosts as Debian sets them up: each has its own name at 127.0.1.1.
+//! Tests hosts with Debian's default setup, in which each host's own name resolves to 127.0.1.1.
 
 use std::process::Command;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// All protocols: the kernel's number ETH_P_ALL, in network order.
+/// The kernel's `ETH_P_ALL`, in network byte order.
 const ALL_PROTOCOLS: i32 = 0x0300;
 const ETHERNET_HEADER_BYTES: usize = 14;
 
@@ -75,7 +75,6 @@ fn udp_payload(frame: &[u8], ports: &[u16]) -> Option<Vec<u8>> {
     (is_udp && matches_port).then(|| udp.get(8..).map(<[u8]>::to_vec))?
 }
 
-/// Whether any payload contains these bytes.
 pub(crate) fn any_contains(payloads: &[Vec<u8>], needle: &[u8]) -> bool {
     payloads
         .iter()

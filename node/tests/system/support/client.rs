@@ -1,4 +1,5 @@
-//! A user with a browser, and an application that validates tickets. Redirects are not followed.
+//! An HTTP client that acts as a user's browser or as a validating service. It does not follow
+//! redirects.
 
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
@@ -15,10 +16,9 @@ use super::response::BufferedResponse;
 use super::wait;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// Delay between the head of a request and a late body.
 const BODY_DELAY: Duration = Duration::from_millis(50);
 
-/// An HTTP client with cookies, one for each person.
+/// An HTTP client with its own cookies.
 #[derive(Clone)]
 pub(crate) struct UserAgent {
     agent: Agent,
@@ -33,7 +33,7 @@ pub(crate) fn encode(value: &str) -> String {
 }
 
 impl UserAgent {
-    /// A new user, who trusts the authority in `ca_file`.
+    /// Creates a client that trusts the CA in `ca_file`.
     pub(crate) fn new(ca_file: &Path) -> Self {
         let pem = std::fs::read(ca_file).expect("the demo's authority is readable");
         let items = parse_pem(&pem).map(|item| item.expect("the authority is PEM"));
@@ -65,18 +65,16 @@ impl UserAgent {
         }
     }
 
-    /// The same user with this client address.
     pub(crate) fn with_address(mut self, address: &str) -> Self {
         self.address = Some(address.to_owned());
         self
     }
 
-    /// Sends a GET. The error means that there was no answer.
+    /// Sends a GET request. Fails only if there is no response.
     pub(crate) fn try_get(&mut self, url: &str) -> Result<BufferedResponse, ureq::Error> {
         self.get_with_headers(url, &[])
     }
 
-    /// GET with further headers.
     pub(crate) fn get_with_headers(
         &mut self,
         url: &str,
@@ -93,19 +91,19 @@ impl UserAgent {
         self.read_response(response)
     }
 
-    /// Sends a GET, and fails without an answer.
+    /// Sends a GET request. Panics if there is no response.
     pub(crate) fn get(&mut self, url: &str) -> BufferedResponse {
         self.try_get(url)
             .unwrap_or_else(|error| panic!("GET {url}: {error}"))
     }
 
-    /// Sends a form, and fails without an answer.
+    /// Posts a form. Panics if there is no response.
     pub(crate) fn post(&mut self, url: &str, fields: &[(String, String)]) -> BufferedResponse {
         self.try_post(url, fields)
             .unwrap_or_else(|error| panic!("POST {url}: {error}"))
     }
 
-    /// Sends a form. The error means that there was no answer.
+    /// Posts a form. Fails only if there is no response.
     pub(crate) fn try_post(
         &mut self,
         url: &str,
@@ -123,7 +121,7 @@ impl UserAgent {
         self.read_response(response)
     }
 
-    /// Sends a text with these headers, and fails without an answer.
+    /// Posts `text` with these headers. Panics if there is no response.
     pub(crate) fn post_text(
         &mut self,
         url: &str,
@@ -140,7 +138,7 @@ impl UserAgent {
             .unwrap_or_else(|error| panic!("POST {url}: {error}"))
     }
 
-    /// Sends the head of a POST, and its text a moment later.
+    /// Sends the head of a POST request, and its body a moment later.
     pub(crate) fn post_with_delayed_body(
         &mut self,
         url: &str,
@@ -157,7 +155,7 @@ impl UserAgent {
             .unwrap_or_else(|error| panic!("POST {url}: {error}"))
     }
 
-    /// Signs in at `base` (the proxy or a node, with /cas) for `service` with these credentials.
+    /// Logs in for `service` at `base`, which is the URL of the proxy or a node, including `/cas`.
     pub(crate) fn log_in_as(
         &mut self,
         base: &str,
@@ -178,7 +176,7 @@ impl UserAgent {
         self.post(&login_url(base, service), &fields)
     }
 
-    /// Signs in as the person of the demo, and returns the service ticket.
+    /// Logs in as the demo user and returns the service ticket.
     pub(crate) fn log_in(&mut self, cluster: &DemoManifest, base: &str, service: &str) -> String {
         self.log_in_as(base, service, &cluster.username, &cluster.password)
             .ticket()
@@ -226,7 +224,7 @@ impl UserAgent {
     }
 }
 
-/// A text that can be read only after a while.
+/// A body whose first read is delayed.
 struct DelayedBody(bool, Cursor<String>);
 
 impl Read for DelayedBody {
@@ -238,7 +236,6 @@ impl Read for DelayedBody {
     }
 }
 
-/// The URL for a sign-in to a service.
 pub(crate) fn login_url(base: &str, service: &str) -> String {
     format!("{base}/login?service={}", encode(service))
 }

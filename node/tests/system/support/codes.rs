@@ -1,4 +1,4 @@
-//! Signs in with one-time codes, as the person of the demo who has an authenticator app.
+//! Logs in with TOTP codes as the demo's enrolled user.
 
 use std::time::Duration;
 
@@ -8,12 +8,10 @@ use super::demo::DemoCluster;
 use super::response::BufferedResponse;
 use super::wait;
 
-/// The present step of one-time codes.
 pub(crate) fn current_step() -> u64 {
     (wait::wall_ms() / 1_000.0) as u64 / STEP_SECONDS
 }
 
-/// Waits until the app shows another code than at `step`.
 pub(crate) fn wait_for_step_after(step: u64) {
     let limit = Duration::from_secs(3 * STEP_SECONDS);
     wait::until("another code is shown", limit, || {
@@ -21,7 +19,7 @@ pub(crate) fn wait_for_step_after(step: u64) {
     });
 }
 
-/// Signs in by REST with the code of this step. The demo must have `http.rest`.
+/// Logs in over REST with the code of `step`. The demo must have `http.rest` enabled.
 pub(crate) fn log_in(demo: &DemoCluster, node: usize, step: u64) -> BufferedResponse {
     let user = demo.cluster.factors.clone().expect("a user with an app");
     let secret = TotpSecret::from_base32(&user.totp_secret).expect("a secret");

@@ -1,4 +1,4 @@
-//! Real databases on loopback with a table of people: PostgreSQL and MariaDB, both with TLS.
+//! Runs PostgreSQL and MariaDB on loopback, with TLS and a table of users.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,6 @@ use super::program::{ExternalProcess, free_ports};
 pub(crate) const USER: &str = "castor";
 pub(crate) const PASSWORD: &str = "pass'word";
 
-/// A running database.
 pub(crate) struct TestDatabase {
     // Must be dropped first.
     pub(crate) process: ExternalProcess,
@@ -22,7 +21,7 @@ pub(crate) struct TestDatabase {
 }
 
 impl TestDatabase {
-    /// The authority of its certificate, which names `localhost`.
+    /// Returns the CA file for the server certificate, which is issued to `localhost`.
     pub(crate) fn ca_file(&self) -> PathBuf {
         self.folder.path().join("ca.pem")
     }
@@ -91,7 +90,8 @@ impl TestDatabase {
         }
     }
 
-    /// Starts PgBouncer before this PostgreSQL: each transaction may get another connection to the database.
+    /// Starts PgBouncer in front of this PostgreSQL. Each transaction may get a different server
+    /// connection.
     pub(crate) fn start_pgbouncer(&self) -> (ExternalProcess, u16) {
         let [port] = free_ports();
         let folder = self.folder.path().join("pooler");
@@ -164,7 +164,7 @@ impl TestDatabase {
     }
 }
 
-/// A program of PostgreSQL, which refuses to run as root.
+/// Runs `program` as the user `postgres` if necessary, because PostgreSQL refuses to run as root.
 fn command_as_postgres(program: &Path) -> Command {
     if !rustix::process::geteuid().is_root() {
         return Command::new(program);
@@ -181,7 +181,7 @@ fn command_as_postgres(program: &Path) -> Command {
     command
 }
 
-/// A folder with a certificate for `localhost`, its key and authority, and the password.
+/// Creates a folder with a certificate for `localhost`, its key and CA, and the password file.
 fn create_tls_folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let mut ca = CertificateParams::default();

@@ -1,7 +1,7 @@
-//! A cluster of real processes in a folder of its own, started by `castor demo`.
+//! A cluster of real processes in a temporary folder, started by `castor demo`.
 //!
-//! `start` returns when every node is ready and the proxy answers. Dropping the demo stops all its processes and, after
-//! a failure, prints their log.
+//! `start` returns when every node is ready and the proxy responds. Dropping the demo stops all its
+//! processes and, after a failure, prints their logs.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -18,15 +18,15 @@ use super::wait;
 
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest drain when the test no longer needs the demo.
+/// How long the demo may drain when it is dropped.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a restarted node may take to be ready again.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Changes the clock of a process; the path of the Debian package.
+/// The path of libfaketime in its Debian package.
 pub(crate) const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
-/// The file that the demo writes for scripts.
+/// The content of `cluster.json`, which the demo writes for scripts.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct DemoManifest {
     pub(crate) front: String,
@@ -47,7 +47,6 @@ pub(crate) struct DemoManifest {
     pub(crate) nodes: Vec<DemoNodeInfo>,
 }
 
-/// A user with a second factor.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct DemoMfaUser {
     pub(crate) username: String,
@@ -55,7 +54,6 @@ pub(crate) struct DemoMfaUser {
     pub(crate) totp_secret: String,
 }
 
-/// The directory of a demo.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct DemoLdapInfo {
     pub(crate) url: String,
@@ -66,7 +64,6 @@ pub(crate) struct DemoLdapInfo {
     pub(crate) expiring_username: String,
 }
 
-/// One node of the demo.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct DemoNodeInfo {
     pub(crate) name: String,
@@ -77,7 +74,7 @@ pub(crate) struct DemoNodeInfo {
     pub(crate) config: PathBuf,
 }
 
-/// The program under test.
+/// Returns a command for the binary under test.
 pub(crate) fn castor() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_castor"));
     command.stdin(Stdio::null());
@@ -92,7 +89,6 @@ pub(crate) fn signal(name: &str, pid: u32) {
     assert!(status.is_ok_and(|s| s.success()), "kill -{name} {pid}");
 }
 
-/// A running demo.
 pub(crate) struct DemoCluster {
     directory: TempDir,
     process: Child,
@@ -101,24 +97,24 @@ pub(crate) struct DemoCluster {
 }
 
 impl DemoCluster {
-    /// Three nodes behind nginx.
+    /// Starts three nodes behind nginx.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// The same with additional arguments for `castor demo`.
+    /// Starts with additional arguments for `castor demo`.
     pub(crate) fn start_with(arguments: &[&str]) -> Self {
         Self::start_in(new_folder(), arguments, &[])
     }
 
-    /// A demo on hosts with wrong clocks. `file` has the difference, such as `-3600` seconds. A node that restarts has
-    /// the right time.
+    /// Starts with wrong host clocks. `file` contains the offset in seconds, such as `-3600`. A
+    /// restarted node has the correct time.
     pub(crate) fn start_with_clock_offset(file: &Path) -> Self {
         let file = file.display().to_string();
         Self::start_in(new_folder(), &[], &faketime_env(&file))
     }
 
-    /// A demo whose nodes also trust applications with certificates of the demo's authority.
+    /// Starts nodes that trust the demo's CA for outbound requests.
     pub(crate) fn start_trusting_demo_ca(arguments: &[&str]) -> Self {
         let directory = new_folder();
         let ca_file = directory.path().join("demo/web/ca.pem");
@@ -177,7 +173,7 @@ impl DemoCluster {
         demo
     }
 
-    /// Stops the demo, and starts it in the same folder.
+    /// Stops the demo and starts it again in the same folder.
     pub(crate) fn restart_demo(mut self) -> Self {
         let status = self.interrupt();
         assert!(status.success(), "{status}");
@@ -190,17 +186,17 @@ impl DemoCluster {
         self.directory.path().join("demo")
     }
 
-    /// A new user, who trusts the authority of the demo.
+    /// Returns a new HTTP client that trusts the demo's CA.
     pub(crate) fn client(&self) -> UserAgent {
         UserAgent::new(&self.cluster.ca_file)
     }
 
-    /// `kill -9` of a node; waits until it is gone.
+    /// Sends SIGKILL to a node and waits until it has exited.
     pub(crate) fn kill(&mut self, index: usize) {
         self.signal_and_wait(index, "KILL");
     }
 
-    /// Lets a node drain and end; waits until it is gone.
+    /// Sends SIGTERM to a node and waits until it has drained and exited.
     pub(crate) fn stop(&mut self, index: usize) {
         self.signal_and_wait(index, "TERM");
     }
@@ -217,7 +213,6 @@ impl DemoCluster {
         });
     }
 
-    /// Whether the process of a node is no longer running.
     pub(crate) fn has_exited(&self, index: usize) -> bool {
         let stat = format!("/proc/{}/stat", self.cluster.nodes[index].pid);
         fs::read_to_string(stat).map_or(true, |stat| stat.contains(") Z "))
@@ -228,13 +223,14 @@ impl DemoCluster {
         self.restart_with(index, &[]);
     }
 
-    /// The same on a host with the clock that `file` says, as for [`DemoCluster::start_with_clock_offset`].
+    /// Restarts a node with the clock offset in `file`, as in
+    /// [`DemoCluster::start_with_clock_offset`].
     pub(crate) fn restart_with_clock_offset(&mut self, index: usize, file: &Path) {
         let file = file.display().to_string();
         self.restart_with(index, &faketime_env(&file));
     }
 
-    /// The same with additional variables in its environment.
+    /// Restarts a node with additional environment variables.
     pub(crate) fn restart_with(&mut self, index: usize, environment: &[(&str, &str)]) {
         let node = &mut self.cluster.nodes[index];
         let log = File::options()
@@ -288,13 +284,12 @@ impl DemoCluster {
         nodes.for_each(|index| self.wait_ready(index));
     }
 
-    /// The status of a node.
     pub(crate) fn status(&self, index: usize) -> serde_json::Value {
         let response = self.ops(index, "/status").expect("a node that answers");
         serde_json::from_str(&response.body).expect("the status is JSON")
     }
 
-    /// The answer of a node's operations listener; `None` if it does not answer.
+    /// Requests `path` from a node's operations listener. Returns `None` if there is no response.
     pub(crate) fn ops(&self, index: usize, path: &str) -> Option<BufferedResponse> {
         let base = self.cluster.nodes[index]
             .ops_url
@@ -303,25 +298,23 @@ impl DemoCluster {
         self.client().try_get(&format!("{base}{path}")).ok()
     }
 
-    /// Whether a node reports that it is ready.
     pub(crate) fn is_ready(&self, index: usize) -> bool {
         self.ops(index, "/ready")
             .is_some_and(|response| response.status == 200)
     }
 
-    /// Waits until a node is ready.
     pub(crate) fn wait_ready(&self, index: usize) {
         wait::until("the node is ready", READY_TIMEOUT, || {
             self.is_ready(index).then_some(())
         });
     }
 
-    /// The sum of a metric over its labels on one node.
+    /// Sums all series of a metric on one node.
     pub(crate) fn metric(&self, index: usize, name: &str) -> f64 {
         self.metric_with_label(index, name, "")
     }
 
-    /// The sum of a metric over those of its labels that contain `label`.
+    /// Sums the series of a metric whose labels contain `label`.
     pub(crate) fn metric_with_label(&self, index: usize, name: &str, label: &str) -> f64 {
         let page = self.ops(index, "/metrics").expect("a node that answers");
         let lines = page.body.lines().filter(|line| {
@@ -332,7 +325,7 @@ impl DemoCluster {
         values.sum()
     }
 
-    /// Runs a command of the program with the administration socket of a node.
+    /// Runs a `castor` command against a node's admin socket.
     pub(crate) fn admin(&self, index: usize, command: &[&str]) -> std::process::Output {
         castor()
             .args(command)
@@ -351,7 +344,7 @@ impl DemoCluster {
         })
     }
 
-    /// The end of the log of all processes.
+    /// Returns the last lines of every log file.
     pub(crate) fn log(&self) -> String {
         let mut text = read_tail(&self.directory.path().join("demo.log"));
         let mut folders = vec![self.folder()];
@@ -369,7 +362,7 @@ impl DemoCluster {
     }
 }
 
-/// The environment of a program whose clock differs by what `file` says.
+/// Returns the environment that shifts a process's clock by the offset in `file`.
 fn faketime_env(file: &str) -> [(&str, &str); 4] {
     assert!(Path::new(FAKETIME).exists(), "{FAKETIME} is missing");
     [
@@ -385,7 +378,6 @@ fn new_folder() -> TempDir {
     directory.expect("a folder for the demo")
 }
 
-/// The end of a file, as text.
 fn read_tail(path: &Path) -> String {
     let text = fs::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();

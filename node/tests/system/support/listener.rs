@@ -1,4 +1,4 @@
-//! An application that stores the logout requests that it gets.
+//! A mock service that records the logout requests it receives.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,14 +11,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The requests so far, each with the number of reads that it took.
 type Requests = Arc<Mutex<Vec<(String, usize)>>>;
 
-/// The address of an application, which may not listen yet.
+/// A mock service, which may not be listening yet.
 pub(crate) struct LogoutListener {
     pub(crate) address: SocketAddr,
     requests: Requests,
 }
 
 impl LogoutListener {
-    /// An address where no application listens, so that connections are refused.
+    /// Picks an address without listening on it, so that connections are refused.
     pub(crate) fn unbound() -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
         Self {
@@ -27,7 +27,7 @@ impl LogoutListener {
         }
     }
 
-    /// Starts to listen, until the test ends.
+    /// Listens until the test ends.
     pub(crate) fn listen(&self) {
         let listener = TcpListener::bind(self.address).expect("the port is still free");
         let requests = Arc::clone(&self.requests);

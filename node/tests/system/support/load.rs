@@ -1,4 +1,4 @@
-//! People who sign in and use an application all the time, while a test breaks something. What they see is counted.
+//! Generates continuous logins and validations while a test injects a fault, and counts the errors.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,8 +8,8 @@ use super::demo::{DemoCluster, START_TIMEOUT};
 use super::response::BufferedResponse;
 use super::wait;
 
-/// The demo needs these people (`--users`). Their passwords take next to no time to check, so that a busy machine does not
-/// look like a broken node.
+/// The file to pass to the demo as `--users`. Its hashes are cheap, so that a busy machine does not
+/// look like a failed node.
 pub(crate) const USERS_FILE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../loadtest/scenarios/castor_users.toml"
@@ -17,22 +17,19 @@ pub(crate) const USERS_FILE: &str = concat!(
 const NAME: &str = "load1";
 const PASSWORD: &str = "locust-1";
 const CONCURRENT_USERS: usize = 4;
-/// Tickets of one session. After that the person signs in anew.
 const TICKETS_PER_SESSION: usize = 10;
-/// Time between two tickets.
 const TICKET_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What people and their application have seen.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct LoadStats {
     pub(crate) requests: usize,
-    /// Requests without an answer, or with one that nobody can use.
+    /// Requests with no response or an unusable one.
     pub(crate) failed: usize,
-    /// Those of them that sent a password. No proxy sends a password again.
+    /// The failed requests that contained a password. No proxy retries those.
     pub(crate) failed_logins: usize,
-    /// Sessions for which a node asked for the password again.
+    /// Sessions for which a node showed the login form again.
     pub(crate) lost_sessions: usize,
-    /// Tickets that were valid twice.
+    /// Tickets that were accepted twice.
     pub(crate) double_validations: usize,
 }
 
@@ -66,7 +63,7 @@ pub(crate) fn run_under_load(
             .into_iter()
             .map(|user| scope.spawn(|| user.run()))
             .collect();
-        // Also after a panic, so that the threads end.
+        // Stop the threads even after a panic.
         let _stop_guard = SetOnDrop(&done);
         wait_for_validations();
         work(demo);
@@ -91,7 +88,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-/// One person, with the application that checks the tickets.
+/// A user, together with the service that validates the user's tickets.
 struct SimulatedUser<'a> {
     browser: UserAgent,
     validator: UserAgent,
@@ -116,13 +113,13 @@ impl SimulatedUser<'_> {
         self.stats
     }
 
-    /// Waits for the next step.
+    /// Waits until the next request is due. Returns `true` if the load should stop.
     fn wait_or_stop(&self) -> bool {
         let done = || self.done.load(Ordering::Relaxed).then_some(());
         wait::poll(TICKET_INTERVAL, done).is_some()
     }
 
-    /// Counts a request, and as failed if the answer is not what it should be.
+    /// Counts a request, and a failure unless its response is as expected.
     fn record(
         &mut self,
         label: &str,
@@ -153,7 +150,8 @@ impl SimulatedUser<'_> {
         response.map(|response| response.ticket())
     }
 
-    /// Gets another ticket and uses it. Returns false if the person has to sign in, or the test is over.
+    /// Obtains and validates another ticket. Returns `false` if the session is lost or the load
+    /// should stop.
     fn visit_service(&mut self) -> bool {
         let response = self.browser.try_get(&login_url(self.front, self.app));
         let is_expected =
@@ -168,7 +166,7 @@ impl SimulatedUser<'_> {
         !self.wait_or_stop()
     }
 
-    /// Validates a ticket twice, which may succeed once.
+    /// Validates a ticket twice. At most one validation may succeed.
     fn validate(&mut self, ticket: &str) {
         let url = validate_url(self.front, self.app, ticket);
         let response = self.validator.try_get(&url);

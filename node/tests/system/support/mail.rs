@@ -1,4 +1,4 @@
-//! A mail server of another project, for the mail of a demo.
+//! Runs a third-party SMTP server that receives the demo's mail.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,17 +9,16 @@ use super::demo::DemoCluster;
 use super::program::{ExternalProcess, client_file, free_ports, installed_path};
 use super::wait;
 
-/// Time for a changed file, and for a mail.
+/// How long a configuration reload or a mail delivery may take.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The running server.
 pub(crate) struct MailSink {
     folder: PathBuf,
     _server: ExternalProcess,
 }
 
 impl MailSink {
-    /// Starts it, and makes a node send its mail there.
+    /// Starts the server and configures a node to send its mail there.
     pub(crate) fn attach(demo: &DemoCluster, node: usize) -> Self {
         let folder = demo.folder().join("letters");
         fs::create_dir(&folder).expect("a folder");

@@ -1,4 +1,5 @@
-//! Shared parts of the system tests: a cluster, people with browsers, applications and observers.
+//! Support code for the system tests: a cluster, HTTP clients, browsers, mock services and network
+//! tools.
 
 pub(crate) mod capture;
 pub(crate) mod client;

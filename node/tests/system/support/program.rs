@@ -1,7 +1,7 @@
-//! A program of another project, in a process of its own.
+//! Runs a third-party program as a child process.
 //!
-//! `start` returns when the program accepts connections. Dropping it ends the program and its children and, after a
-//! failure, prints its output. It also ends when the tests are interrupted.
+//! `start` returns when the program accepts connections. Dropping it ends the program and its
+//! children and, after a failure, prints its output. It also ends when the tests are interrupted.
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,13 +15,14 @@ use super::wait;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Path of a client's file that belongs to the test.
+/// Returns the path of a file in `tests/system/clients`.
 pub(crate) fn client_file(name: &str) -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients");
     tests.join(name)
 }
 
-/// Path of a file that `.ci/install-tools test` installs below `target/`; fails if it is missing.
+/// Returns the path of a file that `.ci/install-tools test` installs under `target/`. Panics if it
+/// is missing.
 pub(crate) fn installed_path(path: &str) -> PathBuf {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target");
     let file = target.join(path);
@@ -33,20 +34,19 @@ pub(crate) fn installed_path(path: &str) -> PathBuf {
     file
 }
 
-/// Different ports that are free now.
+/// Returns distinct ports that are currently free.
 pub(crate) fn free_ports<const N: usize>() -> [u16; N] {
     let sockets = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     sockets.map(|socket| socket.local_addr().expect("an address").port())
 }
 
-/// Runs a script of the test, for two minutes at most.
+/// Returns a command that runs `program` for at most two minutes.
 pub(crate) fn command_with_timeout(program: &Path) -> Command {
     let mut command = Command::new("timeout");
     command.arg("120").arg(program).stdin(Stdio::null());
     command
 }
 
-/// A running application.
 pub(crate) struct ExternalProcess {
     child: Child,
     log: PathBuf,
@@ -59,13 +59,13 @@ impl ExternalProcess {
         Self::start_until(command, folder, || TcpStream::connect(address).is_ok())
     }
 
-    /// Starts `command` and waits until it `listens`.
+    /// Starts `command` and waits until `is_ready` returns `true`.
     pub(crate) fn start_until(
         command: &Command,
         folder: &Path,
         is_ready: impl Fn() -> bool,
     ) -> Self {
-        // Ctrl-C ends the tests without dropping anything. The kernel then ends the program.
+        // Ctrl-C ends the tests without running destructors, so let the kernel end the program.
         let mut wrapper = Command::new("setpriv");
         wrapper
             .args(["--pdeathsig", "TERM", "--"])
@@ -98,7 +98,7 @@ impl ExternalProcess {
     /// Sends a signal by name to the program and its children.
     pub(crate) fn signal_group(&self, name: &str) {
         let id = self.child.id();
-        // Those of PostgreSQL have groups of their own.
+        // PostgreSQL's children have their own process groups.
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
         // Fails if the program has already ended, which is fine.
         let _ = Command::new("kill")

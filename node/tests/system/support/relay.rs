@@ -1,7 +1,7 @@
-//! Network connections between the nodes that can be delayed, separately in each direction.
+//! UDP relays that delay or drop the traffic between nodes, separately in each direction.
 //!
-//! Every node advertises the address of a relay. A node that connects to another one sends its datagrams to the relay,
-//! which forwards them after the configured delay. For each sender, the relay has a socket of its own.
+//! Every node advertises the address of its relay, which forwards datagrams to it after the
+//! configured delay. A relay has a separate socket for each sender.
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -16,13 +16,13 @@ use super::wait;
 /// How long a read on a socket waits before the relay checks whether the test has ended.
 const READ_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Largest datagram.
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
-/// Most datagrams that wait in one direction between two nodes.
+/// The capacity of each delivery queue.
 const MAX_QUEUED_DATAGRAMS: usize = 16_384;
 
-/// Delays in milliseconds, by the listening addresses of the sending and the receiving node.
+/// The faults and counters that all relays share. Delays are in milliseconds, keyed by the
+/// listening addresses of sender and receiver.
 #[derive(Default)]
 struct RelayState {
     delays: Mutex<HashMap<(SocketAddr, SocketAddr), u64>>,
@@ -39,7 +39,6 @@ pub(crate) struct Relays {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// A datagram that waits for its delivery.
 struct QueuedDatagram {
     due: Instant,
     /// The listening addresses of the two nodes.
@@ -50,7 +49,7 @@ struct QueuedDatagram {
 }
 
 impl Relays {
-    /// Starts a relay for each of these addresses of nodes.
+    /// Starts one relay for each node address.
     pub(crate) fn start(nodes: &[SocketAddr]) -> Self {
         let state = Arc::new(RelayState::default());
         let mut relays = Self {
@@ -77,12 +76,13 @@ impl Relays {
         delays.insert((from, to), millis);
     }
 
-    /// Loses all data from now on, or lets it pass again.
+    /// Starts or stops dropping all datagrams.
     pub(crate) fn set_cut(&self, cut: bool) {
         self.state.cut.store(cut, Relaxed);
     }
 
-    /// Loses all data from and to the node that listens at this address. `None` ends that.
+    /// Drops all datagrams from and to the node that listens at this address. `None` ends the
+    /// isolation.
     pub(crate) fn isolate(&self, node: Option<SocketAddr>) {
         *self.state.isolated.lock().expect("no relay panicked") = node;
     }
@@ -130,7 +130,7 @@ fn bind_socket() -> UdpSocket {
     socket
 }
 
-/// Forwards data from a relay to its node, and the answers back to each sender.
+/// Forwards datagrams from a relay to its node, and starts a thread for the replies to each sender.
 fn forward_to_node(state: &Arc<RelayState>, public: &Arc<UdpSocket>, node: SocketAddr) {
     let (queue, datagrams) = sync_channel(MAX_QUEUED_DATAGRAMS);
     let mut threads = vec![spawn_delivery(state, datagrams)];

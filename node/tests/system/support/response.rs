@@ -1,9 +1,8 @@
-//! The answer of a server: status, headers and body.
+//! An HTTP response, with helpers for reading Castor's pages.
 
 use http::{HeaderMap, StatusCode};
 use serde_json::Value;
 
-/// One answer, with its whole body.
 #[derive(Debug)]
 pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
@@ -12,7 +11,7 @@ pub(crate) struct BufferedResponse {
 }
 
 impl BufferedResponse {
-    /// The value of a header, or an empty text.
+    /// Returns a header value, or an empty string if it is absent.
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -20,7 +19,7 @@ impl BufferedResponse {
             .unwrap_or_default()
     }
 
-    /// The ticket in the redirect to the application.
+    /// Returns the ticket in the redirect to the service.
     pub(crate) fn ticket(&self) -> String {
         let location = self.header("location");
         let ticket = location.split_once("ticket=").map(|(_, t)| t);
@@ -29,7 +28,7 @@ impl BufferedResponse {
         ticket.split('&').next().unwrap_or_default().to_owned()
     }
 
-    /// Values of the hidden fields of all forms.
+    /// Returns the hidden fields of all forms.
     pub(crate) fn hidden_fields(&self) -> Vec<(String, String)> {
         let inputs = self.body.split("<input").skip(1);
         let tags = inputs.map(|rest| rest.split('>').next().unwrap_or_default());
@@ -39,7 +38,7 @@ impl BufferedResponse {
             .collect()
     }
 
-    /// Where the page sends its form by itself, and the form: a SAML message on its way.
+    /// Returns the action and fields of an auto-submitting form with a SAML message.
     pub(crate) fn saml_form(&self) -> Option<(String, Vec<(String, String)>)> {
         let fields = self.hidden_fields();
         let is_message = |name: &str| name == "SAMLRequest" || name == "SAMLResponse";
@@ -50,24 +49,23 @@ impl BufferedResponse {
         Some((attribute(form.split('>').next()?, "action")?, fields))
     }
 
-    /// The pictures by which a page tells applications of a logout.
+    /// Returns the image URLs by which the page performs front-channel logout.
     pub(crate) fn logout_images(&self) -> Vec<String> {
         let tags = self.body.split("<img class=\"tell\"").skip(1);
         tags.filter_map(|tag| attribute(tag, "src")).collect()
     }
 
-    /// Where the page after a logout goes on by itself.
+    /// Returns the URL to which the logout page continues automatically.
     pub(crate) fn continue_url(&self) -> Option<String> {
         let (_, tag) = self.body.split_once("id=\"continue\"")?;
         attribute(tag, "href")
     }
 
-    /// Whether the page asks for a password.
     pub(crate) fn is_login_form(&self) -> bool {
         self.status == 200 && self.body.contains("type=\"password\"")
     }
 
-    /// The result of a validation: the person, or the error code.
+    /// Parses a JSON validation response into the user name or the error code.
     pub(crate) fn validation_result(&self) -> Result<String, String> {
         let json: Value = serde_json::from_str(&self.body).map_err(|_| self.status.to_string())?;
         let response = &json["serviceResponse"];
@@ -84,7 +82,7 @@ fn attribute(tag: &str, name: &str) -> Option<String> {
     Some(unescape_html(rest.split('"').next()?))
 }
 
-/// Text as HTML means it, with the references that pages of Castor and of the applications have.
+/// Decodes the character references that occur in the pages of Castor and the test services.
 pub(crate) fn unescape_html(text: &str) -> String {
     let mut parts = text.split('&');
     let mut plain = parts.next().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! A user who visits applications: follows redirects, and signs in when asked.
+//! A simulated user who visits services, follows redirects, and logs in when prompted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,17 +10,18 @@ use super::wait;
 
 /// More redirects and forms than any client needs.
 const MAX_STEPS: usize = 32;
-/// Time for an application to get a logout request.
+/// How long a logout request may take to reach a service.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Stores the cookies of each host and port separately, unlike a browser, so that the applications do not interfere.
+/// Unlike a browser, it stores cookies per host and port, so that the services do not interfere
+/// with each other.
 pub(crate) struct Visitor {
     jars: BTreeMap<String, UserAgent>,
     anonymous: UserAgent,
     front: String,
     username: String,
     password: String,
-    /// How often the person has typed the password.
+    /// How often the user has entered the password.
     pub(crate) password_prompts: usize,
 }
 
@@ -36,7 +37,6 @@ impl Visitor {
         }
     }
 
-    /// Another user of the demo.
     pub(crate) fn with_credentials(demo: &DemoCluster, username: &str, password: &str) -> Self {
         Self {
             username: username.to_owned(),
@@ -50,18 +50,18 @@ impl Visitor {
         self.jar(url).get(url)
     }
 
-    /// Sends a form without going on.
+    /// Posts a form without following redirects.
     pub(crate) fn post(&mut self, url: &str, fields: &[(String, String)]) -> BufferedResponse {
         self.jar(url).post(url, fields)
     }
 
-    /// Opens a page, follows redirects and forms that send themselves, and signs in if necessary.
+    /// Opens a page, follows redirects and auto-submitting forms, and logs in if necessary.
     pub(crate) fn visit(&mut self, url: &str) -> BufferedResponse {
         let response = self.get(url);
         self.follow(url, response)
     }
 
-    /// Goes on from the answer of a URL as a browser does.
+    /// Continues from the response to `url` as a browser would.
     pub(crate) fn follow(&mut self, url: &str, mut response: BufferedResponse) -> BufferedResponse {
         let mut url = url.to_owned();
         for _ in 0..MAX_STEPS {
@@ -72,7 +72,7 @@ impl Visitor {
                 self.password_prompts += 1;
                 response = self.jar(&url).post(&url, &fields);
             }
-            // Browsers keep cookies back when a page loads pictures from another site.
+            // Browsers omit cookies when they load images from another site.
             for image in response.logout_images() {
                 self.anonymous.clone().get(&image);
             }
@@ -92,26 +92,26 @@ impl Visitor {
         panic!("sent on for ever, last to {url}");
     }
 
-    /// Opens a page in the same way, and parses it as JSON.
+    /// Visits a page and parses it as JSON.
     pub(crate) fn visit_json(&mut self, url: &str) -> serde_json::Value {
         let response = self.visit(url);
         let parsed = serde_json::from_str(&response.body);
         parsed.unwrap_or_else(|_| panic!("{url}: {} {}", response.status, response.body))
     }
 
-    /// Signs in at Castor, without an application.
+    /// Logs in at Castor, without a service.
     pub(crate) fn log_in(&mut self) {
         let page = self.visit(&format!("{}/login", self.front));
         assert!(page.status == 200 && !page.is_login_form(), "{}", page.body);
     }
 
-    /// Signs out at Castor.
+    /// Logs out at Castor.
     pub(crate) fn log_out(&mut self) {
         let page = self.get(&format!("{}/logout", self.front));
         assert_eq!(page.status, 200, "{}", page.body);
     }
 
-    /// Waits until the application no longer recognises the person by the cookies that it set.
+    /// Waits until the service no longer accepts its own session cookie.
     pub(crate) fn wait_for_logout(&mut self, url: &str) {
         wait::until("the application ends its session", LOGOUT_TIMEOUT, || {
             (!self.get(url).header("location").is_empty()).then_some(())

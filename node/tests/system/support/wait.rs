@@ -2,23 +2,22 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The present time, to measure durations.
+/// Returns the monotonic time.
 #[expect(clippy::disallowed_methods, reason = "the one clock of these tests")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The present time in milliseconds since the Unix epoch, as on the nodes of this machine.
+/// Returns the milliseconds since the Unix epoch, on the same clock as the local nodes.
 #[expect(clippy::disallowed_methods, reason = "the one clock of these tests")]
 pub(crate) fn wall_ms() -> f64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("a clock after 1970").as_secs_f64() * 1000.0
 }
 
-/// Waits until `condition` returns a value; panics with `what` after `limit`.
+/// Waits until `condition` returns a value. Panics with `description` after `timeout`.
 pub(crate) fn until<T>(
     description: &str,
     timeout: Duration,
@@ -28,7 +27,7 @@ pub(crate) fn until<T>(
     result.unwrap_or_else(|| panic!("not within {timeout:?}: {description}"))
 }
 
-/// Waits until `condition` returns a value, or `limit` has passed.
+/// Waits until `condition` returns a value, or `timeout` has passed.
 pub(crate) fn poll<T>(timeout: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = now() + timeout;
     loop {

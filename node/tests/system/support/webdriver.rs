@@ -18,7 +18,6 @@ const ELEMENT_KEY: &str = "element-6066-11e4-a52e-4f735466cecf";
 pub(crate) const TAB: &str = "\u{e004}";
 pub(crate) const ENTER: &str = "\u{e007}";
 
-/// The settings that differ between browsers.
 pub(crate) struct BrowserOptions {
     pub(crate) width: u32,
     pub(crate) height: u32,
@@ -88,12 +87,10 @@ impl Chromium {
         self.command("/url", &json!({ "url": url }));
     }
 
-    /// The address of the page.
     pub(crate) fn url(&self) -> String {
         self.query("/url").as_str().unwrap_or_default().to_owned()
     }
 
-    /// The present source of the page.
     pub(crate) fn source(&self) -> String {
         self.query("/source")
             .as_str()
@@ -138,13 +135,13 @@ impl Chromium {
         self.command(&format!("/element/{element}/click"), &json!({}));
     }
 
-    /// Plugs in a security key without a PIN, which somebody touches whenever it is asked.
+    /// Adds a virtual USB key without a PIN, which always confirms user presence.
     pub(crate) fn add_security_key(&self) {
         let key = json!({"protocol": "ctap2", "transport": "usb", "isUserConsenting": true});
         self.command("/webauthn/authenticator", &key);
     }
 
-    /// Builds in a fingerprint reader, which knows the finger whenever it is asked. Returns its place.
+    /// Adds a virtual platform authenticator that verifies the user. Returns its WebDriver path.
     pub(crate) fn add_platform_authenticator(&self) -> String {
         let authenticator = json!({"protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
             "hasUserVerification": true, "isUserVerified": true});
@@ -152,7 +149,7 @@ impl Chromium {
         format!("/webauthn/authenticator/{}", id.as_str().expect("its id"))
     }
 
-    /// Says whether the reader knows the finger from now on.
+    /// Sets whether user verification succeeds from now on.
     pub(crate) fn set_user_verified(&self, authenticator: &str, is_verified: bool) {
         self.command(
             &format!("{authenticator}/uv"),
@@ -160,13 +157,12 @@ impl Chromium {
         );
     }
 
-    /// How many passkeys the reader has.
     pub(crate) fn credential_count(&self, authenticator: &str) -> usize {
         let credentials = self.query(&format!("{authenticator}/credentials"));
         credentials.as_array().map_or(0, Vec::len)
     }
 
-    /// Plugs in one that has this passkey already.
+    /// Adds a virtual USB key that already holds `credential`.
     pub(crate) fn add_key_with_credential(&self, credential: &Value) {
         let key = json!({"protocol": "ctap2", "transport": "usb", "isUserConsenting": true, "hasResidentKey": true});
         let id = self.command("/webauthn/authenticator", &key);
@@ -175,7 +171,6 @@ impl Chromium {
         self.command(&path, credential);
     }
 
-    /// An attribute or property of the element that has the focus.
     pub(crate) fn focused_property(&self, property: &str) -> String {
         let active = self.query("/element/active");
         let element = active[ELEMENT_KEY]
@@ -192,14 +187,14 @@ impl Chromium {
         self.command("/goog/cdp/execute", &request)
     }
 
-    /// The warnings of the browser: blocked content and failed requests.
+    /// Returns the browser's log, which reports blocked content and failed requests.
     pub(crate) fn console_messages(&self) -> Vec<String> {
         let entries = self.command("/se/log", &json!({"type": "browser"}));
         let entries = entries.as_array().cloned().unwrap_or_default();
         entries
             .iter()
             .map(|e| e["message"].as_str().unwrap_or_default().to_owned())
-            // The browser's own pages complain, too, when the machine is slow.
+            // On a slow machine, Chromium's own pages also log warnings.
             .filter(|message| !message.starts_with("chrome://"))
             .collect()
     }

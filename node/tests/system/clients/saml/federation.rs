@@ -1,7 +1,9 @@
-//! The release tests that the federation SWAMID offers to identity providers, as services in a signed file.
+//! Runs the attribute release tests that the SWAMID federation offers to IdPs, as SPs in signed
+//! metadata.
 //!
-//! A Shibboleth SP with Debian's attribute map and attribute policy is all of these services. The sets that SWAMID expects are
-//! compared with what the SP lets through, and their size with what Castor has recorded: the SP drops what it does not know.
+//! One Shibboleth SP with Debian's attribute map and policy plays all of them. The attributes that
+//! it accepts are compared with those that SWAMID expects. Their number is also compared with
+//! Castor's audit event, because the SP drops unknown attributes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +36,7 @@ const COCO_1: &str = "http://www.geant.net/uri/dataprotection-code-of-conduct/v1
 const COCO_2: &str = "https://refeds.org/category/code-of-conduct/v2";
 const RESEARCH: &str = "http://refeds.org/category/research-and-scholarship";
 
-/// Attributes, by the ids of Debian's map.
+/// Attributes, by their ids in Debian's attribute map.
 const PART_1: &str = "eppn eduPersonOrcid schacDateOfBirth displayName cn givenName sn assurance affiliation \
                       unscoped-affiliation schacHomeOrganizationType norEduPersonNIN personalIdentityNumber";
 const PART_2: &str =
@@ -42,7 +44,7 @@ const PART_2: &str =
 const PART_3: &str = "eppn displayName cn givenName schacDateOfBirth sn mail";
 const CIVIC_NUMBERS: &str = "norEduPersonNIN personalIdentityNumber";
 
-/// What Debian's map lacks.
+/// The attributes that Debian's map lacks, with their OIDs.
 const EXTRA_ATTRIBUTES: [(&str, &str); 8] = [
     ("eduPersonOrcid", "1.3.6.1.4.1.5923.1.1.1.16"),
     ("schacDateOfBirth", "1.3.6.1.4.1.25178.1.2.3"),
@@ -77,7 +79,6 @@ const VALUES: &str = r#"["o=Example University", "c=SE", "co=Sweden", "norEduOrg
     "eduPersonAssurance=https://refeds.org/assurance/ID/unique",
     "eduPersonAssurance=https://refeds.org/assurance/IAP/medium if memberOf=cn=checked,dc=example"]"#;
 
-/// A service of the federation.
 struct FederationSp {
     name: &'static str,
     registrar: &'static str,
@@ -88,7 +89,8 @@ struct FederationSp {
     expected: String,
 }
 
-/// SWAMID's twelve, its test of the European Student Identifier, and a service that is not in the signed file.
+/// Returns SWAMID's twelve SPs, its test of the European Student Identifier, and one SP that is not
+/// in the signed metadata.
 fn services() -> Vec<FederationSp> {
     let service = |name, categories: &[&str], required: &str, expected: &str| FederationSp {
         name,
@@ -161,7 +163,8 @@ fn services() -> Vec<FederationSp> {
     ]
 }
 
-/// The policy of a member of SWAMID: civic numbers only at home, and assurance for research, too.
+/// Returns the policy of a SWAMID member. Civic numbers go only to SPs of the home federation, and
+/// research SPs also receive assurance.
 fn policy() -> Value {
     json!({ "@class": "org.apereo.cas.services.ChainingAttributeReleasePolicy", "policies": [
         { "@class": "FederationAttributeReleasePolicy", "requestable": ["schacDateOfBirth"] },
@@ -270,7 +273,7 @@ fn run_for_stdout(demo: &DemoCluster, command: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What Castor has recorded of the one sign-in to a service.
+/// Returns the release decisions that Castor audited for the login to `service`.
 fn decisions(demo: &DemoCluster, service: &FederationSp) -> Vec<Value> {
     let entity_id = entity_id(service.name);
     wait::until("the sign-in is recorded", TIMEOUT, || {
@@ -347,7 +350,7 @@ fn write(root: &Path, name: &str, text: &str) -> String {
     path.display().to_string()
 }
 
-/// Debian's map, with the attributes that it has in comments.
+/// Returns Debian's attribute map with its commented-out attributes enabled.
 fn attribute_map() -> String {
     let map = fs::read_to_string("/etc/shibboleth/attribute-map.xml").expect("Debian's map");
     let mut parts = map.split("<!--");
@@ -390,7 +393,8 @@ fn start_shibboleth(demo: &DemoCluster, root: &Path, port: u16, map: &str) -> [E
     ]
 }
 
-/// Signs the file of the federation, and connects it as an operator does. The last service hands in its own metadata.
+/// Signs the federation's metadata and adds it as an operator would. The last SP supplies its own
+/// unsigned metadata.
 fn join_federation(demo: &DemoCluster, root: &Path, origin: &str, map: &str) {
     let certificate = fs::read_to_string(root.join("certificate.pem")).expect("a certificate");
     let certificate = Certificate::parse(&certificate)
@@ -465,7 +469,7 @@ fn join_federation(demo: &DemoCluster, root: &Path, origin: &str, map: &str) {
 }
 
 impl FederationSp {
-    /// `map` has the official names of attributes.
+    /// Writes the SP's `EntityDescriptor`. The SAML names of its attributes come from `map`.
     fn write(&self, group: &mut XmlWriter, origin: &str, map: &str, certificate: &str) {
         let id = entity_id(self.name);
         group.element(MD, "EntityDescriptor", [("entityID", &*id)], |entity| {

@@ -1,4 +1,5 @@
-//! What applications keep when Castor takes the place of another identity provider: its key, and the names of people.
+//! Imports what SPs rely on when Castor replaces another IdP: its signing key and its persistent
+//! NameIDs.
 
 use std::fs;
 use std::path::Path;
@@ -10,10 +11,10 @@ use super::service_providers::{TestSp, run};
 use crate::support::demo::DemoCluster;
 use crate::support::wait;
 
-/// The name of the person in the database of the other identity provider.
+/// The user's persistent NameID in the previous IdP's database.
 pub(super) const STORED_NAME: &str = "kPtJ2Vb0n5c3rQ+yN1x/Zw8eGhE=";
 
-/// Imports a table of Shibboleth with a name for this application.
+/// Imports a Shibboleth table with a NameID for this SP.
 pub(super) fn import_name_ids(demo: &DemoCluster, sp: &TestSp) {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("shibpid.csv");

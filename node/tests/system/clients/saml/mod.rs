@@ -1,7 +1,7 @@
-//! Applications that speak SAML 2, with software of other projects: mod_auth_mellon, Shibboleth, node-saml, pysaml2 and
-//! python3-saml.
+//! Tests third-party SAML 2 SPs: mod_auth_mellon, Shibboleth, node-saml, pysaml2 and python3-saml.
 //!
-//! All of them are started once. Shibboleth has the addresses of a Shibboleth identity provider, at the root of the host.
+//! They are started once for all checks. Shibboleth uses the endpoint URLs of a Shibboleth IdP, at
+//! the root of the host.
 
 mod federation;
 mod migration;
@@ -17,11 +17,11 @@ use crate::support::webdriver::{BrowserOptions, Chromium};
 use service_providers::{TestSp, TestSps, run};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a page may take before it is asked for again.
+/// How long to wait for a page before requesting it again.
 const RELOAD_AFTER: Duration = Duration::from_secs(2);
 const MAIL: &str = "casuser@example.org";
 
-/// The two applications of the demo, which speak CAS.
+/// Returns the URLs of the demo's two CAS services.
 fn cas_services(demo: &DemoCluster, visitor: &mut Visitor) -> [String; 2] {
     let first = demo.cluster.app.clone();
     let page = visitor.visit(&first);
@@ -33,7 +33,7 @@ fn cas_services(demo: &DemoCluster, visitor: &mut Visitor) -> [String; 2] {
     [first, second.replace("&#x2f;", "/")]
 }
 
-/// Opens a page of each application, which must know the person then.
+/// Opens a protected page of each SP and asserts that it received the user's mail address.
 fn visit_all(sps: &[&TestSp], visitor: &mut Visitor) {
     for sp in sps {
         let page = visitor.visit(&sp.home_url());
@@ -42,7 +42,7 @@ fn visit_all(sps: &[&TestSp], visitor: &mut Visitor) {
     }
 }
 
-/// Waits until none of the applications knows the person any more.
+/// Waits until every SP has ended its session.
 fn wait_for_logout(sps: &[&TestSp], visitor: &mut Visitor) {
     for sp in sps {
         let description = format!("{} ends its session", sp.name);
@@ -108,7 +108,8 @@ fn saml_and_cas_services_share_login_and_logout() {
     check_login_across_three_nodes(&mut demo, &sps);
 }
 
-/// A browser obeys the security policies of all pages, and keeps cookies back where a program sends them.
+/// Unlike the test client, a real browser enforces content security policies and cookie
+/// restrictions.
 fn check_login_and_logout_in_chromium(demo: &DemoCluster, sps: &TestSps) {
     let browser = Chromium::open(&BrowserOptions {
         width: 1000,
@@ -138,7 +139,7 @@ fn check_login_and_logout_in_chromium(demo: &DemoCluster, sps: &TestSps) {
     let is_policy = |message: &String| message.contains("Content Security Policy");
     assert!(!messages.iter().any(is_policy), "{messages:#?}");
     for sp in sps.all() {
-        // Chromium may show a page from its cache for some seconds, so it is asked for again.
+        // Chromium may serve a page from its cache for a few seconds, so keep reloading.
         let shows_login = || {
             browser.navigate(&sp.home_url());
             let has_text = || browser.source().contains("type=\"password\"").then_some(());
@@ -149,7 +150,8 @@ fn check_login_and_logout_in_chromium(demo: &DemoCluster, sps: &TestSps) {
     }
 }
 
-/// The first node takes the request and dies, the second shows the login page, the third takes the password.
+/// The first node receives the request and is killed, the second shows the login page, and the
+/// third checks the password.
 fn check_login_across_three_nodes(demo: &mut DemoCluster, sps: &TestSps) {
     let mut visitor = Visitor::new(demo);
     let nodes: Vec<_> = demo.cluster.nodes.iter().map(|n| n.url.clone()).collect();

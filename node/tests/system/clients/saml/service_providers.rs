@@ -1,4 +1,4 @@
-//! Five SAML applications in three processes: two behind Apache, two in Flask, one in Express.
+//! Runs five SAML SPs: two in Apache, two in Flask, and one in Express.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +16,7 @@ use crate::support::wait;
 
 use super::TIMEOUT;
 
-/// An application, and how its definition differs from the usual one.
+/// An SP's URLs, and the members that its service definition overrides.
 pub(super) struct TestSp {
     pub(super) name: &'static str,
     origin: String,
@@ -27,12 +27,12 @@ pub(super) struct TestSp {
 }
 
 impl TestSp {
-    /// A page that only people who have signed in may see.
+    /// Returns the URL of a page that requires login.
     pub(super) fn home_url(&self) -> String {
         self.url(self.home)
     }
 
-    /// The page that signs out everywhere.
+    /// Returns the URL that starts single logout.
     pub(super) fn logout_url(&self) -> String {
         self.url(self.logout)
     }
@@ -42,7 +42,6 @@ impl TestSp {
     }
 }
 
-/// The running applications.
 pub(super) struct TestSps {
     pub(super) mellon: TestSp,
     pub(super) shibboleth: TestSp,
@@ -54,7 +53,7 @@ pub(super) struct TestSps {
 }
 
 impl TestSps {
-    /// Starts them with the metadata of the identity provider, and gives theirs to Castor.
+    /// Starts the SPs with the IdP's metadata, and registers theirs with Castor.
     pub(super) fn start(demo: &DemoCluster) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("castor-saml-")
@@ -113,8 +112,8 @@ impl TestSps {
         ]
     }
 
-    /// Connects those that need no settings by a command, writes definitions for the others, and waits until every node has
-    /// read the metadata.
+    /// Registers each SP, by `saml add` if it has no overrides and by a definition otherwise. Waits
+    /// until every node has loaded the metadata.
     fn register(&self, demo: &DemoCluster) {
         for (id, sp) in (7001..).zip(self.all()) {
             let metadata = demo.client().get(&sp.url(sp.metadata));
@@ -127,7 +126,7 @@ impl TestSps {
                 let (file, name) = (file.display().to_string(), sp.name);
                 let add = ["saml", "add", &file, "--name", name, "--attributes", "mail"];
                 run(demo, &add);
-                // Every node has it.
+                // The metadata is now stored in the cluster.
                 fs::remove_file(&file).expect("it was there");
                 continue;
             }
@@ -155,7 +154,7 @@ impl TestSps {
                 let listed: Value = serde_json::from_slice(&listed.stdout).ok()?;
                 Some(listed["applications"].as_array()?.len())
             };
-            // The demo has one of its own.
+            // The demo has one SP of its own.
             (0..3).all(|node| sp_count(node) == Some(6)).then_some(())
         });
     }
@@ -182,7 +181,7 @@ fn script_sp(name: &'static str, port: u16) -> TestSp {
     }
 }
 
-/// A key for all applications, and the metadata of the identity provider.
+/// Writes the key that all SPs share, and the IdP's metadata.
 pub(super) fn write_files(demo: &DemoCluster, root: &Path) {
     let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("a key");
     let parameters = CertificateParams::new(Vec::new()).expect("parameters");
@@ -195,7 +194,7 @@ pub(super) fn write_files(demo: &DemoCluster, root: &Path) {
     let files = [
         ("key.pem", key.serialize_pem()),
         ("certificate.pem", certificate.pem()),
-        // What an application still has after a Shibboleth identity provider.
+        // The endpoint URLs that an SP still has after a migration from a Shibboleth IdP.
         (
             "idp-at-the-root.xml",
             metadata.replace("/cas/idp/profile", "/idp/profile"),
@@ -234,7 +233,7 @@ pub(super) fn start_shibd(demo: &DemoCluster, root: &Path, settings: &str) -> Ex
     serve.arg("-p").arg(root.join("shibd.pid"));
     let socket = root.join("shibd.sock");
     let process = ExternalProcess::start_until(&serve, &logs, || socket.exists());
-    // Apache's processes may have another user.
+    // Apache may run as a different user.
     fs::set_permissions(&socket, fs::Permissions::from_mode(0o777)).expect("it is ours");
     process
 }

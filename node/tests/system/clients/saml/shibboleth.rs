@@ -1,4 +1,5 @@
-//! What only the Shibboleth SP does: signatures beside a request, second factors by name, and programs without a browser.
+//! Checks the features that only the Shibboleth SP has: the SimpleSign binding, a requested MFA
+//! context, and ECP.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +16,6 @@ use crate::support::wait;
 const MULTI_FACTOR: &str = "https://refeds.org/profile/mfa";
 const PAOS: &str = "application/vnd.paos+xml";
 
-/// The text between two others.
 fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
     let found = text.split_once(before);
     let found = found.and_then(|(_, rest)| rest.split_once(after));
@@ -46,17 +46,18 @@ pub(super) fn check_requested_mfa(demo: &DemoCluster, sp: &TestSp) {
     let url = format!("{}/{action}", demo.cluster.front);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
     let secret = TotpSecret::from_base32(&user.totp_secret).expect("a secret");
-    // The form for recovery codes has the same fields.
+    // The recovery code form repeats the same hidden fields.
     let mut fields = prompt.hidden_fields();
     fields.truncate(fields.len() / 2);
-    // The present code may have been used to set up the app.
+    // The current code may already have been used for enrollment.
     fields.push(("code".to_owned(), secret.code(step + 1).to_string()));
     let response = visitor.post(&url, &fields);
     let page = visitor.follow(&url, response);
     assert_eq!(page.header("x-seen-context"), MULTI_FACTOR, "{}", page.body);
 }
 
-/// The program carries the messages between the application and Castor, and changes only what stands around them.
+/// The ECP client relays the messages between the SP and Castor, and changes only their SOAP
+/// headers.
 pub(super) fn check_ecp(demo: &DemoCluster, sp: &TestSp) {
     let mut client = demo.client();
     let home = sp.home_url();
