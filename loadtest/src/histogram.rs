@@ -97,9 +97,10 @@ impl LatencyHistogram {
 /// Percentiles with too few samples are NaN, which becomes `null` in JSON.
 impl Serialize for LatencyHistogram {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mean = match self.0.is_empty() {
-            true => f64::NAN,
-            false => self.0.mean().round() / 1000.0,
+        let mean = if self.0.is_empty() {
+            f64::NAN
+        } else {
+            self.0.mean().round() / 1000.0
         };
         let mut figures =
             serializer.serialize_struct("Latencies", 2 + SUMMARY_PERCENTILES.len())?;
@@ -117,9 +118,10 @@ impl std::fmt::Display for LatencyHistogram {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [p50, p90, p99, p999, max] = SUMMARY_PERCENTILES.map(|percentile| {
             let ms = self.percentile_ms(percentile);
-            match ms.is_finite() {
-                true => format!("{ms:.2}"),
-                false => UNKNOWN.to_owned(),
+            if ms.is_finite() {
+                format!("{ms:.2}")
+            } else {
+                UNKNOWN.to_owned()
             }
         });
         write!(

@@ -183,9 +183,10 @@ impl UserImpact {
     pub fn from_events(events: &[ImpactEvent], fault_start: Instant) -> Self {
         let mut impact = Self::default();
         for event in events {
-            match event.is_in_detection_period(fault_start) {
-                true => impact.first_8s.add(event),
-                false => impact.later.add(event),
+            if event.is_in_detection_period(fault_start) {
+                impact.first_8s.add(event)
+            } else {
+                impact.later.add(event)
             }
         }
         impact

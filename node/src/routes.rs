@@ -97,16 +97,15 @@ async fn middleware(
     if !request.body().is_end_stream() {
         state.body_limit.apply(&mut request);
     }
-    let response = match is_untrusted_plain_http(&state.sso, &request) {
-        true => (
+    let response = if is_untrusted_plain_http(&state.sso, &request) {
+        (
             StatusCode::FORBIDDEN,
             "Plain HTTP is accepted only from http.trusted_proxies.\n",
         )
-            .into_response(),
-        false => {
-            let handler = |request| async move { route.call(request).await.into_response() };
-            request_middleware(&state.sso, request, observation.started(), handler).await
-        }
+            .into_response()
+    } else {
+        let handler = |request| async move { route.call(request).await.into_response() };
+        request_middleware(&state.sso, request, observation.started(), handler).await
     };
     observation.finish(&response);
     Ok(response)

@@ -27,9 +27,10 @@ fn pause_before_retry() {
 /// problems that need an operator.
 fn startup_failure(problems: &[StartupProblem]) -> CommandError {
     let message = problem::format_lines(problems);
-    match problems.iter().all(|problem| problem.transient) {
-        true => CommandError::Failed(anyhow::anyhow!(message)),
-        false => CommandError::Usage(message),
+    if problems.iter().all(|problem| problem.transient) {
+        CommandError::Failed(anyhow::anyhow!(message))
+    } else {
+        CommandError::Usage(message)
     }
 }
 

@@ -137,11 +137,14 @@ fn batches(criterion: &mut Criterion) {
             let bytes = codec::encode(&messages);
             group.throughput(Throughput::Elements(sessions as u64));
             group.bench_function(BenchmarkId::from_parameter(sessions), |b| {
-                b.iter(|| match is_encode {
-                    true => codec::encode(black_box(&messages)).len(),
-                    false => codec::decode::<Vec<PeerMessage>>(black_box(&bytes))
-                        .unwrap()
-                        .len(),
+                b.iter(|| {
+                    if is_encode {
+                        codec::encode(black_box(&messages)).len()
+                    } else {
+                        codec::decode::<Vec<PeerMessage>>(black_box(&bytes))
+                            .unwrap()
+                            .len()
+                    }
                 });
             });
         }

@@ -61,9 +61,10 @@ pub struct PairsOptions {
 
 impl PairsOptions {
     fn route(&self) -> RequestRoute {
-        match self.nodes {
-            true => RequestRoute::Nodes,
-            false => RequestRoute::Proxy,
+        if self.nodes {
+            RequestRoute::Nodes
+        } else {
+            RequestRoute::Proxy
         }
     }
 }

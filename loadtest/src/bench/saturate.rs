@@ -113,9 +113,10 @@ pub async fn run(
 ) -> anyhow::Result<RunRecord> {
     let started = clock::monotonic();
     let (harness, stop) = (&context.harness, &context.harness.stop);
-    let route = match options.nodes {
-        true => RequestRoute::Nodes,
-        false => RequestRoute::Proxy,
+    let route = if options.nodes {
+        RequestRoute::Nodes
+    } else {
+        RequestRoute::Proxy
     };
     let target = LoadTarget::for_cluster(harness, route, load_options.connections).await?;
     let single_step = options.most || options.rate.is_some();

@@ -211,9 +211,10 @@ impl LoadState {
         let principal = self.harness.cluster.principal();
         let is_correct = verify::validation(&mut window.tally, &response, &ticket, principal);
         window.pairs += u64::from(is_correct);
-        let effect = match is_correct {
-            true => UserEffect::Served,
-            false => UserEffect::Failed(LoginStep::Validation),
+        let effect = if is_correct {
+            UserEffect::Served
+        } else {
+            UserEffect::Failed(LoginStep::Validation)
         };
         window
             .events
@@ -241,9 +242,10 @@ impl LoadState {
         } else {
             window.failed_logins.push(started);
             let exchange = user.last_exchange();
-            let step = match exchange.is_post {
-                true => LoginStep::Password,
-                false => LoginStep::Authorization,
+            let step = if exchange.is_post {
+                LoginStep::Password
+            } else {
+                LoginStep::Authorization
             };
             let event = ImpactEvent::new(LoginProtocol::Cas, exchange, UserEffect::Failed(step));
             window.events.push(event);

@@ -47,9 +47,10 @@ impl FaultTimeline {
         let elapsed = clock::since(self.started);
         let second = usize::try_from(elapsed.as_secs()).unwrap_or(MAX_SECONDS);
         let mut inner = lock(&self.inner);
-        match is_correct {
-            true => inner.pairs.record(elapsed),
-            false => inner.failed.record(elapsed),
+        if is_correct {
+            inner.pairs.record(elapsed)
+        } else {
+            inner.failed.record(elapsed)
         }
         match inner.active_faults {
             0 => inner.healthy_latency.record(latency),

@@ -388,9 +388,10 @@ impl OutcomeEvaluator {
                 before.tally.failure_summary()
             ));
         }
-        let tolerated = match self.nemesis.reloads_proxy() {
-            true => during.tally.count(FailureKind::NoResponse),
-            false => 0,
+        let tolerated = if self.nemesis.reloads_proxy() {
+            during.tally.count(FailureKind::NoResponse)
+        } else {
+            0
         };
         let responses = during.tally.correct + during.tally.failure_count();
         let budget = self.nemesis.max_failed_percent();

@@ -13,9 +13,10 @@ pub(super) fn render_template(template: &str, values: Value) -> String {
     let mut environment = Environment::new();
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
     environment.set_formatter(|out, _, value| {
-        match value.is_safe() {
-            true => write!(out, "{value}")?,
-            false => write!(out, "{}", HtmlEscaped(&value.to_string()))?,
+        if value.is_safe() {
+            write!(out, "{value}")?
+        } else {
+            write!(out, "{}", HtmlEscaped(&value.to_string()))?
         }
         Ok(())
     });

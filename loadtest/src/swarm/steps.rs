@@ -116,10 +116,7 @@ async fn request_ticket(
         }
         ticket.is_some()
     });
-    match lost {
-        true => Err(SessionLost),
-        false => Ok(ticket),
-    }
+    if lost { Err(SessionLost) } else { Ok(ticket) }
 }
 
 /// Requests a ticket for a service that must deny access.

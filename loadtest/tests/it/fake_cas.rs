@@ -190,11 +190,11 @@ impl FakeCas {
                 this.submit_login(&fields)
             }
             (Method::POST, "/cas/v1/users") if !this.has(ServerDefect::NoRest) => {
-                match has_field(&fields, "username", USER)
-                    && has_field(&fields, "password", PASSWORD)
+                if has_field(&fields, "username", USER) && has_field(&fields, "password", PASSWORD)
                 {
-                    true => respond(StatusCode::OK, "{}"),
-                    false => respond(StatusCode::UNAUTHORIZED, ""),
+                    respond(StatusCode::OK, "{}")
+                } else {
+                    respond(StatusCode::UNAUTHORIZED, "")
                 }
             }
             (Method::GET, "/cas/logout") => this.logout(&headers),
@@ -358,9 +358,10 @@ impl FakeCas {
             self.settings.address.port()
         );
         std::fs::write(self.settings.state.join("sessions").join(&session), USER).unwrap();
-        let status = match self.has(ServerDefect::RedirectsLogins) {
-            true => StatusCode::SEE_OTHER,
-            false => StatusCode::OK,
+        let status = if self.has(ServerDefect::RedirectsLogins) {
+            StatusCode::SEE_OTHER
+        } else {
+            StatusCode::OK
         };
         let cookie = format!("TGC={session}; Path=/cas; Secure; HttpOnly");
         respond(status, ([(header::SET_COOKIE, cookie)], "signed in"))

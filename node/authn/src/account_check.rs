@@ -279,9 +279,10 @@ impl AuthenticatorChain {
                 }
             }
         }
-        Err(match had_outage {
-            true => AccountCheck::Unavailable,
-            false => AccountCheck::Denied(AuthnRejection::UnknownUser),
+        Err(if had_outage {
+            AccountCheck::Unavailable
+        } else {
+            AccountCheck::Denied(AuthnRejection::UnknownUser)
         })
     }
 }

@@ -36,9 +36,10 @@ pub(super) fn run(args: &CapacityArgs) -> CommandResult {
     } else {
         print(&render_text(&advice))?;
     }
-    match advice.needs_action {
-        true => Err(CommandError::Unhealthy),
-        false => Ok(()),
+    if advice.needs_action {
+        Err(CommandError::Unhealthy)
+    } else {
+        Ok(())
     }
 }
 

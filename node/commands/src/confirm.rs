@@ -130,9 +130,10 @@ fn prompt_for_kinds(
             confirmed.push(kind.clone());
         }
     }
-    match confirmed.is_empty() {
-        true => Err(anyhow!("nothing was changed").into()),
-        false => Ok(confirmed),
+    if confirmed.is_empty() {
+        Err(anyhow!("nothing was changed").into())
+    } else {
+        Ok(confirmed)
     }
 }
 

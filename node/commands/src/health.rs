@@ -29,9 +29,10 @@ pub(super) struct HealthArgs {
 pub(super) fn run(args: &HealthArgs) -> CommandResult {
     let response = AdminClient::new(&args.node)?.get_with_timeout("/admin/v1/status", TIMEOUT)?;
     let NodeStatus { node, state, .. } = parse_response(&response)?;
-    match args.json {
-        true => print_json(&json!({ "node": node, "state": state }))?,
-        false => print(&format!("{node} is {state}\n"))?,
+    if args.json {
+        print_json(&json!({ "node": node, "state": state }))?
+    } else {
+        print(&format!("{node} is {state}\n"))?
     }
     match state.as_str() {
         "ready" => Ok(()),

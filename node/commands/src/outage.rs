@@ -32,9 +32,10 @@ pub(super) struct StartAloneArgs {
 pub(super) fn start_alone(args: &StartAloneArgs) -> CommandResult {
     let response = AdminClient::new(&args.node)?.post("/admin/v1/start-alone", String::new())?;
     let NodeStateResponse { state } = parse_response(&response)?;
-    match args.json {
-        true => print_json(&response)?,
-        false => print(&format!("{state}\n"))?,
+    if args.json {
+        print_json(&response)?
+    } else {
+        print(&format!("{state}\n"))?
     }
     match state.as_str() {
         "ready" | "draining" => Ok(()),

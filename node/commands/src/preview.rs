@@ -150,9 +150,10 @@ pub(super) fn replacement_warnings(
 
 /// Fails unless the operator confirms. Without a terminal, `--yes` is required.
 pub(super) fn confirm(lines: &[String], yes: bool) -> Result<(), CommandError> {
-    match prompt_yes_no(lines, yes)? {
-        true => Ok(()),
-        false => Err(anyhow!("nothing was changed").into()),
+    if prompt_yes_no(lines, yes)? {
+        Ok(())
+    } else {
+        Err(anyhow!("nothing was changed").into())
     }
 }
 

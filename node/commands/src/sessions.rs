@@ -125,9 +125,10 @@ pub(super) fn run(args: &SessionsArgs) -> CommandResult {
             pairs.push(("limit", Some(limit.to_string())));
             let path = format!("/admin/v1/sessions?{}", encode_form(&pairs));
             let response = AdminClient::new(node)?.get(&path)?;
-            match json {
-                true => print_json(&response),
-                false => print_list(&parse_response(&response)?),
+            if *json {
+                print_json(&response)
+            } else {
+                print_list(&parse_response(&response)?)
             }
         }
         SessionsCommand::Show { handle, node, json } => {

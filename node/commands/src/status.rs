@@ -48,9 +48,10 @@ pub(super) fn run(args: &StatusArgs) -> CommandResult {
     } else {
         print(&render_text(&status))?;
     }
-    match status.healthy {
-        true => Ok(()),
-        false => Err(CommandError::Unhealthy),
+    if status.healthy {
+        Ok(())
+    } else {
+        Err(CommandError::Unhealthy)
     }
 }
 

@@ -49,9 +49,10 @@ pub(super) fn run(args: &VotersArgs) -> CommandResult {
         ),
     };
     let voters: VoterListStatus = parse_response(&response)?;
-    match options.json {
-        true => print_json(&response)?,
-        false => print(&render_text(&voters))?,
+    if options.json {
+        print_json(&response)?
+    } else {
+        print(&render_text(&voters))?
     }
     match args.command {
         VotersCommand::Recover(_) => print_stderr("codes are accepted again within 66 s"),

@@ -219,12 +219,15 @@ fn load_with(local: &LoadedConfig, values: &RawSettings) -> Result<LoadedConfig,
 fn parse_entry(key: &str, value: &str) -> Result<RawSetting, String> {
     let is_too_long = value.len() > MAX_VALUE_BYTES;
     let toml = source::parse_toml_value(value).filter(|_| !is_too_long);
-    let toml = toml.ok_or_else(|| match is_too_long {
-        true => format!(
-            "{key}: the value is longer than {} KiB",
-            MAX_VALUE_BYTES >> 10
-        ),
-        false => format!("{key}: the value is not valid TOML"),
+    let toml = toml.ok_or_else(|| {
+        if is_too_long {
+            format!(
+                "{key}: the value is longer than {} KiB",
+                MAX_VALUE_BYTES >> 10
+            )
+        } else {
+            format!("{key}: the value is not valid TOML")
+        }
     })?;
     Ok(RawSetting {
         raw: RawSettingValue::Toml(toml),

@@ -275,9 +275,10 @@ pub(super) fn parse_translations(
             return Err(ValueError::with_detail(format!("{tag} appears twice")));
         }
     }
-    match translations.is_empty() {
-        true => Err(ValueError::with_detail("it has no language")),
-        false => Ok(translations),
+    if translations.is_empty() {
+        Err(ValueError::with_detail("it has no language"))
+    } else {
+        Ok(translations)
     }
 }
 

@@ -184,9 +184,10 @@ impl SettingValue for SenderAddress {
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, ValueError> {
         from_string(value, |text| {
             let sender = text.parse().map_err(|_| ValueError::default())?;
-            match text.contains(char::is_control) {
-                true => Err(ValueError::default()),
-                false => Ok(Self(sender)),
+            if text.contains(char::is_control) {
+                Err(ValueError::default())
+            } else {
+                Ok(Self(sender))
             }
         })
     }
@@ -208,9 +209,10 @@ impl SettingValue for ConfigLanguage {
             let language = parts.next().unwrap_or_default();
             let is_language = matches!(language.len(), 2 | 3)
                 && language.bytes().all(|b| b.is_ascii_alphabetic());
-            match text.len() <= 35 && is_language && parts.all(is_subtag) {
-                true => Ok(Self(text.to_owned())),
-                false => Err(ValueError::default()),
+            if text.len() <= 35 && is_language && parts.all(is_subtag) {
+                Ok(Self(text.to_owned()))
+            } else {
+                Err(ValueError::default())
             }
         })
     }

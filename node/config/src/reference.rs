@@ -209,10 +209,7 @@ fn format_constraints(key: &SettingSpec) -> String {
         .range
         .map(|(low, high)| format!("; {low} to {high}"))
         .unwrap_or_default();
-    let shared = match key.shareable {
-        true => "; can be shared",
-        false => "",
-    };
+    let shared = if key.shareable { "; can be shared" } else { "" };
     let change = reload_label(key.reload_behavior);
     format!("{}{range}; {change}{shared}.", capitalize(key.expected))
 }

@@ -263,9 +263,10 @@ fn merge_file(
                 .span()
                 .map_or(1, |span| line_number_at(text, span.start));
             let message = error.message().replace('\n', ", ");
-            let hint = match message.contains("duplicate") {
-                true => duplicate_hint(text, line).unwrap_or_default(),
-                false => look_alike_hint(text.lines().nth(line - 1).unwrap_or_default()).to_owned(),
+            let hint = if message.contains("duplicate") {
+                duplicate_hint(text, line).unwrap_or_default()
+            } else {
+                look_alike_hint(text.lines().nth(line - 1).unwrap_or_default()).to_owned()
             };
             problems.push(ConfigProblem::new(format!(
                 "{}:{line}: not valid TOML: {message}{hint}",
@@ -296,12 +297,13 @@ fn duplicate_hint(text: &str, line: usize) -> Option<String> {
     let mut earlier_lines = lines.iter().take(line - 1);
     let first = 1 + earlier_lines
         .rposition(|earlier| !duplicate.is_empty() && name(earlier) == duplicate)?;
-    Some(match duplicate.starts_with('[') {
-        true => format!(
+    Some(if duplicate.starts_with('[') {
+        format!(
             "; line {first} has {duplicate} already: move these settings there, without duplicates, \
              and remove this line"
-        ),
-        false => format!("; line {first} has {duplicate} already: keep one of them"),
+        )
+    } else {
+        format!("; line {first} has {duplicate} already: keep one of them")
     })
 }
 

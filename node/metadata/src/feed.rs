@@ -279,12 +279,13 @@ impl MetadataFeed {
         ) else {
             return Ok(signers);
         };
-        match trusted
+        if trusted
             .iter()
             .any(|trusted| trusted.fingerprint() == *signer)
         {
-            true => Ok(None),
-            false => Err(MetadataError::from(signature::XmlSignatureError::Invalid).to_string()),
+            Ok(None)
+        } else {
+            Err(MetadataError::from(signature::XmlSignatureError::Invalid).to_string())
         }
     }
 

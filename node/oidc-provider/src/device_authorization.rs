@@ -225,9 +225,10 @@ fn check_device_grant(
             OAuthTokenError::UnauthorizedClient
         })?;
     // A node of an older release has no verification page.
-    match context.sso.replica.all_support_format(OAUTH_GRANTS_FEATURE) {
-        true => Ok(()),
-        false => Err(OAuthTokenError::TemporarilyUnavailable),
+    if context.sso.replica.all_support_format(OAUTH_GRANTS_FEATURE) {
+        Ok(())
+    } else {
+        Err(OAuthTokenError::TemporarilyUnavailable)
     }
 }
 

@@ -98,9 +98,10 @@ impl OidcServer {
         for (paths, endpoint) in routes {
             for path in paths {
                 let pages = [OIDC_AUTHORIZE.as_slice(), &OIDC_LOGOUT, &OIDC_DEVICE];
-                let endpoint = match pages.iter().any(|page| page.contains(path)) {
-                    true => endpoint.clone(),
-                    false => endpoint.clone().options(client::preflight),
+                let endpoint = if pages.iter().any(|page| page.contains(path)) {
+                    endpoint.clone()
+                } else {
+                    endpoint.clone().options(client::preflight)
                 };
                 router = router.route(&format!("{}{path}", sso.prefix()), endpoint);
             }

@@ -155,9 +155,10 @@ pub fn parse_credentials<'a>(
     let has_secret = basic.secrets.0.iter().any(|secret| !secret.is_empty());
     Ok(UnverifiedClient {
         client_ids: basic.client_ids,
-        credential: match has_secret {
-            true => ClientCredential::Secret(basic.secrets),
-            false => ClientCredential::None,
+        credential: if has_secret {
+            ClientCredential::Secret(basic.secrets)
+        } else {
+            ClientCredential::None
         },
     })
 }

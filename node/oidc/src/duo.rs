@@ -223,9 +223,10 @@ impl DuoClient<'_> {
 pub fn check_health_response(body: &[u8]) -> Result<(), DuoProtocolError> {
     let response: Value =
         serde_json::from_slice(body).map_err(|_| DuoProtocolError::MalformedResponse)?;
-    match response["stat"] == "OK" {
-        true => Ok(()),
-        false => Err(parse_error(&response)),
+    if response["stat"] == "OK" {
+        Ok(())
+    } else {
+        Err(parse_error(&response))
     }
 }
 

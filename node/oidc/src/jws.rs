@@ -149,9 +149,10 @@ pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<Cl
     }
     let is_signed =
         aws_lc_rs::hmac::verify(key, token.signing_input.as_bytes(), &token.signature).is_ok();
-    match is_signed && token.header.alg == "HS512" {
-        true => Ok(token.claims),
-        false => Err(JwsError::InvalidSignature),
+    if is_signed && token.header.alg == "HS512" {
+        Ok(token.claims)
+    } else {
+        Err(JwsError::InvalidSignature)
     }
 }
 

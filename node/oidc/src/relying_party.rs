@@ -334,9 +334,10 @@ mod tests {
             skew: SignedDuration::from_secs(60),
         };
         let token = jws::sign(kind, claims, "k", key).unwrap();
-        match claims.contains_key("events") {
-            true => validator.verify_logout_token(&token),
-            false => validator.verify_id_token(&token, Some("n")),
+        if claims.contains_key("events") {
+            validator.verify_logout_token(&token)
+        } else {
+            validator.verify_id_token(&token, Some("n"))
         }
     }
 

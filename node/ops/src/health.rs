@@ -73,9 +73,10 @@ impl Health {
 
     fn check_primary(&self) -> Response {
         self.primary_checked_at.store(self.handle.now(), Relaxed);
-        match self.is_primary() {
-            true => text_response(StatusCode::OK, "UP"),
-            false => text_response(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE"),
+        if self.is_primary() {
+            text_response(StatusCode::OK, "UP")
+        } else {
+            text_response(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE")
         }
     }
 

@@ -246,9 +246,10 @@ impl WatchedPaths {
             if watched.is_dir() {
                 folders.insert(watched, RecursiveMode::Recursive);
             } else if let Some(parent) = watched.parent() {
-                let parent = match parent.as_os_str().is_empty() {
-                    true => PathBuf::from("."),
-                    false => parent.to_owned(),
+                let parent = if parent.as_os_str().is_empty() {
+                    PathBuf::from(".")
+                } else {
+                    parent.to_owned()
                 };
                 // A folder that is itself in the list stays recursive.
                 folders.entry(parent).or_insert(RecursiveMode::NonRecursive);

@@ -47,11 +47,12 @@ impl SamlSp {
             context.is_some_and(|context| user.satisfies(context))
         };
         let mut accepted = request.contexts.iter().map(String::as_str);
-        let satisfied = match request.contexts.is_empty() {
-            true => [MULTI_FACTOR, PASSWORD_PROTECTED]
+        let satisfied = if request.contexts.is_empty() {
+            [MULTI_FACTOR, PASSWORD_PROTECTED]
                 .into_iter()
-                .find(is_satisfied),
-            false => accepted.find(is_satisfied),
+                .find(is_satisfied)
+        } else {
+            accepted.find(is_satisfied)
         };
         let satisfied = satisfied?;
         match self.settings.context_class.as_deref() {

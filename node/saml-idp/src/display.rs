@@ -15,9 +15,10 @@ impl SamlSp {
     /// Returns the SP's name. It comes from the metadata if the service definition is for a
     /// federation.
     pub(crate) fn display_name(&self, languages: &LanguagePreferences<'_>) -> String {
-        match self.service.release.depends_on_sp() {
-            true => self.display_info(languages, "").name,
-            false => self.service.name.clone(),
+        if self.service.release.depends_on_sp() {
+            self.display_info(languages, "").name
+        } else {
+            self.service.name.clone()
         }
     }
 
@@ -31,12 +32,13 @@ impl SamlSp {
         let localized = |texts| select_translation(texts, &languages).map(str::to_owned);
         // Use the definition's name and links only if it is specific to this SP.
         let pattern = self.service.service_id.replace('\\', "");
-        let fallback = match pattern.contains(&provider.entity_id) {
-            true => service_info(&self.service),
-            false => ServiceInfo {
+        let fallback = if pattern.contains(&provider.entity_id) {
+            service_info(&self.service)
+        } else {
+            ServiceInfo {
                 name: provider.entity_id.clone(),
                 ..ServiceInfo::default()
-            },
+            }
         };
         let logos = provider.logos.iter();
         let logos = logos.filter(|logo| is_first_party_logo(&logo.url, acs_url));

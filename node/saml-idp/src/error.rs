@@ -159,17 +159,23 @@ impl SpErrorReport {
                     RefusalReason::MissesAttributes,
                 )
             }
-            Some("AUTHENTICATION_FAILURE") => match tokens.any(needs_factor) {
-                true => (UnmetRequirement::Factor, RefusalReason::MissesMethod),
-                false => (UnmetRequirement::Method, RefusalReason::MissesMethod),
-            },
-            Some("AUTHORIZATION_FAILURE") => match tokens.any(is_assurance_level) {
-                true => (UnmetRequirement::Assurance, RefusalReason::MissesPermission),
-                false => (
-                    UnmetRequirement::Permission,
-                    RefusalReason::MissesPermission,
-                ),
-            },
+            Some("AUTHENTICATION_FAILURE") => {
+                if tokens.any(needs_factor) {
+                    (UnmetRequirement::Factor, RefusalReason::MissesMethod)
+                } else {
+                    (UnmetRequirement::Method, RefusalReason::MissesMethod)
+                }
+            }
+            Some("AUTHORIZATION_FAILURE") => {
+                if tokens.any(is_assurance_level) {
+                    (UnmetRequirement::Assurance, RefusalReason::MissesPermission)
+                } else {
+                    (
+                        UnmetRequirement::Permission,
+                        RefusalReason::MissesPermission,
+                    )
+                }
+            }
             _ => (
                 UnmetRequirement::Unknown,
                 RefusalReason::FailedAtApplication,

@@ -181,12 +181,13 @@ impl SamlIdp {
                         issuer: sp.idp_entity_id(&issuer),
                     },
                     in_response_to: Some(request),
-                    status: match is_partial {
-                        true => SamlStatus::failure(
+                    status: if is_partial {
+                        SamlStatus::failure(
                             SamlStatusCode::Success,
                             SamlStatusDetail::PartialLogout,
-                        ),
-                        false => SamlStatus::SUCCESS,
+                        )
+                    } else {
+                        SamlStatus::SUCCESS
                     },
                     signed: false,
                 };

@@ -79,12 +79,12 @@ impl SamlKeySet {
         policy: SigningMode,
         settings: &SpSigningSettings,
     ) -> Result<Option<&SamlCredential>, NoSigningKeyError> {
-        match policy.should_sign(None) {
-            true => self
-                .signing_key(settings)
+        if policy.should_sign(None) {
+            self.signing_key(settings)
                 .map(Some)
-                .ok_or(NoSigningKeyError),
-            false => Ok(None),
+                .ok_or(NoSigningKeyError)
+        } else {
+            Ok(None)
         }
     }
 

@@ -222,9 +222,10 @@ impl SamlSp {
     }
 
     fn requestable_formats(&self) -> &'static [&'static str] {
-        match self.settings.name_id.is_opaque {
-            true => &[TRANSIENT_FORMAT, PERSISTENT_FORMAT],
-            false => &REQUESTABLE_FORMATS,
+        if self.settings.name_id.is_opaque {
+            &[TRANSIENT_FORMAT, PERSISTENT_FORMAT]
+        } else {
+            &REQUESTABLE_FORMATS
         }
     }
 
@@ -240,15 +241,16 @@ impl SamlSp {
         }
         let listed = || self.metadata.name_id_formats.iter().map(String::as_str);
         let is_requestable = |format: &&str| self.requestable_formats().contains(format);
-        let supported = match self.settings.name_id.is_opaque {
-            true => listed()
+        let supported = if self.settings.name_id.is_opaque {
+            listed()
                 .find(is_requestable)
-                .or_else(|| listed().filter_map(standard_format).find(is_requestable)),
-            false => listed().find(|format| {
+                .or_else(|| listed().filter_map(standard_format).find(is_requestable))
+        } else {
+            listed().find(|format| {
                 !UNSUPPORTED_FORMATS
                     .iter()
                     .any(|other| is_same_format(format, other))
-            }),
+            })
         };
         // Normalize the transient format. With any other spelling, the value would be the user
         // name.

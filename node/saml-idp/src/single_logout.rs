@@ -141,13 +141,12 @@ impl SamlIdp {
         let has_cookies = has_cookies || values.next().is_some();
         if received.kind == SamlMessageKind::Response {
             // An SP returns the browser during front-channel logout.
-            return match has_cookies {
-                true => {
-                    context
-                        .continue_logout(!is_failure_response(received))
-                        .await
-                }
-                false => render_repost_form(context, received),
+            return if has_cookies {
+                context
+                    .continue_logout(!is_failure_response(received))
+                    .await
+            } else {
+                render_repost_form(context, received)
             };
         }
         let logout = match self.check_logout_request(context, received) {

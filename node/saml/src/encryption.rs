@@ -143,9 +143,10 @@ impl EncryptionRecipient {
         Self {
             certificate,
             ciphers: listed.iter().any(is_cipher).then(|| ciphers.collect()),
-            transport: match listed.iter().any(is_transport) {
-                true => transport,
-                false => Some(KeyTransport::Sha1),
+            transport: if listed.iter().any(is_transport) {
+                transport
+            } else {
+                Some(KeyTransport::Sha1)
             },
         }
     }

@@ -361,12 +361,11 @@ mod tests {
         let service = |id: u64, metadata: bool| {
             let mut document = new_definition(id);
             document["name"] = json!("A");
-            match metadata {
-                true => embed_metadata(&mut document, &provider, &text),
-                false => {
-                    document["serviceId"] = json!(".+");
-                    document["metadataLocation"] = json!("/federation.xml");
-                }
+            if metadata {
+                embed_metadata(&mut document, &provider, &text)
+            } else {
+                document["serviceId"] = json!(".+");
+                document["metadataLocation"] = json!("/federation.xml");
             }
             let mut report = DefinitionReport::default();
             let service = RegisteredService::parse(&document.to_string(), &mut report);

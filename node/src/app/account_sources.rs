@@ -181,9 +181,10 @@ impl AccountSources {
             self.directories.replace(directories);
             tracing::info!("the directories have changed");
         }
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(errors.join("\n")),
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(errors.join("\n"))
         }
     }
 

@@ -220,9 +220,12 @@ pub(super) mod tests {
     async fn successful_login_clears_failed_probe() {
         let gauge = IntGauge::new("g", "g").unwrap();
         let slot = SourceProblems::new(&DegradedState::new(gauge.clone())).new_slot();
-        let respond = |request: &str| match request.contains("ada") {
-            true => Ok(Some(true)),
-            false => Err(50),
+        let respond = |request: &str| {
+            if request.contains("ada") {
+                Ok(Some(true))
+            } else {
+                Err(50)
+            }
         };
         let directory = mock_directory("", respond).await;
         slot.set(directory.probe().await.err());

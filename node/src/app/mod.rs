@@ -281,9 +281,10 @@ impl App {
         tracing::info!("draining");
         castor_cluster::handover::announce_stop(&self.handle);
         // Skip the drain delay if all nodes stop, because the proxy has no node to fail over to.
-        let result = match self.snapshots.is_shutdown_requested().await {
-            true => self.handle.drain().await,
-            false => self.health.drain().begin_shutdown().await,
+        let result = if self.snapshots.is_shutdown_requested().await {
+            self.handle.drain().await
+        } else {
+            self.health.drain().begin_shutdown().await
         };
         if let Err(error) = result {
             // Log reference: listeners/drain

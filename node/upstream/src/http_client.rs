@@ -81,9 +81,10 @@ impl<'a> UpstreamContext<'a> {
         let pairs: Vec<_> = pairs.map(|(n, v)| format!("{n}={}", encode(v))).collect();
         let outbound_request = OutboundRequest {
             purpose: CallPurpose::Upstream,
-            scope: match is_configured_host {
-                true => NetworkScope::AllowPrivate,
-                false => NetworkScope::Public,
+            scope: if is_configured_host {
+                NetworkScope::AllowPrivate
+            } else {
+                NetworkScope::Public
             },
             target,
             allow_http: request.is_signed || is_secure_url(request.url),
@@ -129,12 +130,13 @@ impl<'a> UpstreamContext<'a> {
         request: IdpHttpRequest<'_>,
     ) -> Result<String, UpstreamError> {
         let response = self.send(request).await?;
-        match response.status.is_success() {
-            true => Ok(String::from_utf8_lossy(&response.body).into_owned()),
-            false => Err(invalid(format!(
+        if response.status.is_success() {
+            Ok(String::from_utf8_lossy(&response.body).into_owned())
+        } else {
+            Err(invalid(format!(
                 "{label}: the response is {}",
                 response.status
-            ))),
+            )))
         }
     }
 
@@ -159,12 +161,13 @@ impl<'a> UpstreamContext<'a> {
         let body: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
         let text = |name| body.get(name).and_then(Value::as_str);
         let Some(error) = text("error") else {
-            return match response.status.is_success() && !body.is_empty() {
-                true => Ok(body),
-                false => Err(invalid(format!(
+            return if response.status.is_success() && !body.is_empty() {
+                Ok(body)
+            } else {
+                Err(invalid(format!(
                     "no tokens: the response is {}",
                     response.status
-                ))),
+                )))
             };
         };
         let detail = format!("{error} {}", text("error_description").unwrap_or_default());

@@ -54,10 +54,13 @@ impl UpstreamProvider {
         let local = &account.principal.attributes;
         let is_importable =
             |name: &String| attributes::get(local, name).is_none() && !is_reserved(name);
-        let find_cause = |claim: &str| match claims.withholds(claim) {
-            true => Some(UnknownCause::Withheld),
-            false => (claims.incomplete.is_some() && claims.values(claim).is_empty())
-                .then_some(UnknownCause::SourceDown),
+        let find_cause = |claim: &str| {
+            if claims.withholds(claim) {
+                Some(UnknownCause::Withheld)
+            } else {
+                (claims.incomplete.is_some() && claims.values(claim).is_empty())
+                    .then_some(UnknownCause::SourceDown)
+            }
         };
         let mappings = settings
             .attributes
@@ -117,9 +120,10 @@ impl UpstreamProvider {
         if settings.identifies_by_email() && claims.is_mail_unverified {
             return refuse("user: the IdP has not verified the email address".to_owned());
         }
-        let value = match settings.lower_case {
-            true => to_lower_case(value),
-            false => value.clone(),
+        let value = if settings.lower_case {
+            to_lower_case(value)
+        } else {
+            value.clone()
         };
         let hosted = claims
             .values("hd")

@@ -311,12 +311,13 @@ impl UpstreamProvider {
         claims.authenticated_at = claims
             .authenticated_at
             .or(self.settings.counts_as_fresh.then_some(context.now));
-        match request.force && !self.is_fresh(request, &claims) {
-            true => Err(UpstreamErrorKind::NotFresh.with_detail(
+        if request.force && !self.is_fresh(request, &claims) {
+            Err(UpstreamErrorKind::NotFresh.with_detail(
                 "the IdP was asked to reauthenticate the user, but its response has an older \
                  authentication time, or none; see counts_as_fresh",
-            )),
-            false => Ok(claims),
+            ))
+        } else {
+            Ok(claims)
         }
     }
 

@@ -56,9 +56,10 @@ impl Form {
     /// The form has too many parameters.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormError> {
         let form = Self::parse_first(bytes, MAX_FIELDS + 1);
-        match form.fields.len() > MAX_FIELDS {
-            true => Err(FormError::TooMany),
-            false => Ok(form),
+        if form.fields.len() > MAX_FIELDS {
+            Err(FormError::TooMany)
+        } else {
+            Ok(form)
         }
     }
 

@@ -151,9 +151,10 @@ impl ColorPalette {
     /// Returns the value of `color-scheme`. `only` keeps browsers from darkening the page
     /// themselves.
     pub fn color_scheme(&self) -> &'static str {
-        match self.has_dark_mode {
-            true => "light dark",
-            false => "only light",
+        if self.has_dark_mode {
+            "light dark"
+        } else {
+            "only light"
         }
     }
 

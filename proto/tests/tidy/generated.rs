@@ -168,9 +168,10 @@ fn format_as_code(format: &str) -> String {
         Some((first, _)) => format!("{first}. …"),
         None => text,
     };
-    match text.contains('`') {
-        true => format!("`` {text} ``"),
-        false => format!("`{text}`"),
+    if text.contains('`') {
+        format!("`` {text} ``")
+    } else {
+        format!("`{text}`")
     }
 }
 

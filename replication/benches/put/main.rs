@@ -82,9 +82,10 @@ fn print_sample(system: &str, in_flight: usize, sample: &LoadSample) {
 }
 
 async fn bench_puts(options: &BenchOptions) {
-    let redis = match options.redis {
-        true => Some(RedisCluster::start(&options.folder, 2).await),
-        false => None,
+    let redis = if options.redis {
+        Some(RedisCluster::start(&options.folder, 2).await)
+    } else {
+        None
     };
     let mut launcher = ClusterLauncher::new(&options.folder);
     let mut nodes = launcher.start_three().await;
@@ -145,13 +146,12 @@ async fn bench_puts(options: &BenchOptions) {
 async fn bench_bootstrap(options: &BenchOptions) {
     let sessions = options.sessions;
     let mut launcher = ClusterLauncher::new(&options.folder);
-    let redis = match options.redis {
-        true => {
-            let servers = RedisCluster::start(&options.folder, 1).await;
-            servers.preload(sessions).await;
-            Some(servers)
-        }
-        false => None,
+    let redis = if options.redis {
+        let servers = RedisCluster::start(&options.folder, 1).await;
+        servers.preload(sessions).await;
+        Some(servers)
+    } else {
+        None
     };
     let mut first = launcher.start("node-a").await;
     let mut second = launcher.start("node-b").await;

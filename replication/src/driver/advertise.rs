@@ -54,9 +54,10 @@ pub(super) fn ensure_routable_from(
         return;
     }
     let listen = shared.config.listen.ip();
-    let found = match listen.is_unspecified() {
-        true => reached_at.or_else(|| source_address_for(peer).ok()),
-        false => Some(listen),
+    let found = if listen.is_unspecified() {
+        reached_at.or_else(|| source_address_for(peer).ok())
+    } else {
+        Some(listen)
     };
     let found = found.map(|ip| SocketAddr::new(ip.to_canonical(), before.port()));
     if let Some(now) = found.filter(|now| scope(now.ip()) >= needed) {

@@ -290,9 +290,10 @@ fn certificate(connection: &Connection) -> Option<CertificateDer<'static>> {
 
 /// QUIC crypto errors are TLS alerts; every other error means that no node answered.
 fn classify_error(error: &quinn::ConnectionError) -> DialError {
-    match is_tls_failure(error) {
-        true => DialError::Tls(error.to_string()),
-        false => DialError::Unreachable,
+    if is_tls_failure(error) {
+        DialError::Tls(error.to_string())
+    } else {
+        DialError::Unreachable
     }
 }
 

@@ -26,12 +26,13 @@ fn log_upgrade(state: UpgradeState) {
 
 pub(super) fn log_reachability(reachability: &Reachability) {
     let connectivity = reachability.connectivity.as_str();
-    match reachability.primary {
-        true => tracing::info!(connectivity, "connectivity has changed"),
-        false => tracing::warn!(
+    if reachability.primary {
+        tracing::info!(connectivity, "connectivity has changed")
+    } else {
+        tracing::warn!(
             connectivity,
             "this node is now the reverse proxy's last resort; `castor status` shows which nodes it does not reach"
-        ),
+        )
     }
 }
 

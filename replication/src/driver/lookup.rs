@@ -72,9 +72,12 @@ impl ReplicationHandle {
     /// Rule 14: checks the ticket and every ancestor; also returns the ticket that decided the
     /// result.
     fn check_locally(&self, key: &TicketKey) -> (TicketLookup, TicketKey) {
-        let unknown = |key: &TicketKey| match self.store.is_destroyed(key) {
-            true => TicketLookup::Destroyed,
-            false => TicketLookup::Unknown,
+        let unknown = |key: &TicketKey| {
+            if self.store.is_destroyed(key) {
+                TicketLookup::Destroyed
+            } else {
+                TicketLookup::Unknown
+            }
         };
         let now = self.now();
         let Some(ticket) = self.store.find(key) else {

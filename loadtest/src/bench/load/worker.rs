@@ -205,9 +205,10 @@ impl LoadWorker {
         let end = clock::monotonic();
         let elapsed = end.duration_since(issued_at);
         let is_pair = plan.operation == LoadOperation::Pair;
-        let time = match is_pair {
-            true => end.duration_since(slot.due),
-            false => start_delay + elapsed,
+        let time = if is_pair {
+            end.duration_since(slot.due)
+        } else {
+            start_delay + elapsed
         };
         if self.record_success(pacer, slot, end, time) {
             if is_pair {

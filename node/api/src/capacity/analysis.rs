@@ -251,10 +251,11 @@ impl<'a> CapacityAnalysis<'a> {
         CapacityForecast {
             metric,
             utilization: utilization(&self.peak),
-            days_left: match utilization(&self.peak) >= FULL_UTILIZATION {
-                true => Some(0),
-                false => UtilizationTrend::fit(&self.weeks, &utilization)
-                    .and_then(UtilizationTrend::days_left),
+            days_left: if utilization(&self.peak) >= FULL_UTILIZATION {
+                Some(0)
+            } else {
+                UtilizationTrend::fit(&self.weeks, &utilization)
+                    .and_then(UtilizationTrend::days_left)
             },
         }
     }

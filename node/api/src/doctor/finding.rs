@@ -23,9 +23,10 @@ pub enum CheckOutcome {
 impl CheckOutcome {
     /// Returns `Passed` if there are no findings.
     pub fn from_findings(findings: Vec<Finding>) -> Self {
-        match findings.is_empty() {
-            true => Self::Passed,
-            false => Self::Failed(findings),
+        if findings.is_empty() {
+            Self::Passed
+        } else {
+            Self::Failed(findings)
         }
     }
 

@@ -142,15 +142,16 @@ fn check_directories(upstreams: &UpstreamDiagnostics, providers: &[UpstreamState
     }
     let directory = upstreams.unsearchable.join(" and ");
     let findings = providers.iter().map(|UpstreamState { name, .. }| {
-        let message = match upstreams.without_accounts.contains(name) {
-            true => format!(
+        let message = if upstreams.without_accounts.contains(name) {
+            format!(
                 "Logins at the IdP {name} fail: Castor cannot search the directory {directory}, \
                  so it cannot rule out that a user name is taken there."
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "Users of the directory {directory} cannot log in at the IdP {name}: Castor can \
                  look them up only with their password."
-            ),
+            )
         };
         let remedy = "Set `bind_dn` and `bind_password_file` for this directory in `authn.ldap`.";
         finding("upstream-directory", message, remedy)
@@ -179,12 +180,11 @@ fn check_definitions(definitions: &[MisconfiguredDefinition]) -> Vec<Finding> {
             [] => "none of the allowed IdPs can be used".to_owned(),
             names => format!("no IdP is called {}", names.join(" or ")),
         };
-        let message = match allows_login {
-            true => format!("The `allowedProviders` of {labels} have a mistake: {reason}."),
-            false => {
-                format!("Users cannot log in to {labels}: passwords are not allowed, and {reason}.")
-            }
-        };
+        let message = if allows_login {
+format!("The `allowedProviders` of {labels} have a mistake: {reason}.")
+} else {
+format!("Users cannot log in to {labels}: passwords are not allowed, and {reason}.")
+};
         let remedy = "Correct `delegatedAuthenticationPolicy` in the definition, or add the IdP to \
              `authn.upstream`.";
         finding("upstream-definition", message, remedy)

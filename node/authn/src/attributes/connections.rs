@@ -78,9 +78,10 @@ impl DatabaseAddress {
                     .application_name("castor")
                     // PgBouncer refuses connections with this parameter.
                     .extra_float_digits(None)
-                    .ssl_mode(match settings.tls {
-                        true => PgSslMode::VerifyFull,
-                        false => PgSslMode::Disable,
+                    .ssl_mode(if settings.tls {
+                        PgSslMode::VerifyFull
+                    } else {
+                        PgSslMode::Disable
                     });
                 if let Some(password) = password {
                     options = options.password(&password);
@@ -101,9 +102,10 @@ impl DatabaseAddress {
                 if !rest.split(['?', '&']).any(is_zone) {
                     options = options.timezone(None);
                 }
-                options = options.charset("utf8mb4").ssl_mode(match settings.tls {
-                    true => MySqlSslMode::VerifyIdentity,
-                    false => MySqlSslMode::Disabled,
+                options = options.charset("utf8mb4").ssl_mode(if settings.tls {
+                    MySqlSslMode::VerifyIdentity
+                } else {
+                    MySqlSslMode::Disabled
                 });
                 if let Some(password) = password {
                     options = options.password(&password);

@@ -284,9 +284,10 @@ impl LdapAuthenticator {
             return Ok(None);
         };
         for name in &self.id_attributes {
-            let bytes = match is_binary(name) {
-                true => STANDARD.decode(value).unwrap_or_default(),
-                false => value.as_bytes().to_vec(),
+            let bytes = if is_binary(name) {
+                STANDARD.decode(value).unwrap_or_default()
+            } else {
+                value.as_bytes().to_vec()
             };
             if bytes.is_empty() {
                 continue;

@@ -368,9 +368,10 @@ fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool)
             let end = text.find('}').filter(|_| text.starts_with('{'));
             let (salt, text) = end.map_or((salt, text), |end| text.split_at(end + 1));
             let expected = decode(text);
-            match expected.len() == compute_digest(format, &[]).len() {
-                true => ForeignHash::new(function, salt.as_bytes(), &expected),
-                false => Err(ForeignHashError::Malformed),
+            if expected.len() == compute_digest(format, &[]).len() {
+                ForeignHash::new(function, salt.as_bytes(), &expected)
+            } else {
+                Err(ForeignHashError::Malformed)
             }
         }
     }

@@ -100,9 +100,10 @@ impl Throttle {
     /// query any directory.
     #[boxed]
     pub async fn loggable_name(&self, name: &str) -> String {
-        match self.is_remembered(name) || self.is_in_users_file(name).await {
-            true => name.to_owned(),
-            false => self.mask(name),
+        if self.is_remembered(name) || self.is_in_users_file(name).await {
+            name.to_owned()
+        } else {
+            self.mask(name)
         }
     }
 
@@ -110,9 +111,10 @@ impl Throttle {
     /// does not stop at the first match, to keep the timing uniform.
     #[boxed]
     pub async fn loggable_name_with_lookup(&self, name: &str) -> String {
-        match self.user_exists(name).await {
-            true => name.to_owned(),
-            false => self.mask(name),
+        if self.user_exists(name).await {
+            name.to_owned()
+        } else {
+            self.mask(name)
         }
     }
 

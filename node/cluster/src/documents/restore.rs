@@ -359,12 +359,13 @@ impl Documents {
         let mut deleted = BTreeSet::new();
         if restore.exact {
             let present = stored.iter().map(DocumentVersion::id);
-            let is_deletable = |id: &DocumentId| match restore.secrets {
-                true => {
+            let is_deletable = |id: &DocumentId| {
+                if restore.secrets {
                     ![DATA_KEY, GENERATIONS, SAML_KEY].contains(&id.kind.as_str())
                         && !is_personal(id)
+                } else {
+                    is_portable(id)
                 }
-                false => is_portable(id),
             };
             let is_extra =
                 |id: &&DocumentId| is_deletable(id) && !target.contains_key(id) && exists(id);

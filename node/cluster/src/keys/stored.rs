@@ -67,17 +67,16 @@ impl StoredClusterKeys {
         let wrapping = documents.wrapping_keys();
         let is_own = |id: &KeyId| self.state.has_seen(*id) || self.lineage.former_keys.contains(id);
         let has_own_secrets = wrapping.iter().any(is_own);
-        let is_adopted = match self.has_foreign_file {
-            true => {
-                has_own_secrets
-                    && std::fs::rename(
-                        &self.path,
-                        self.path
-                            .with_extension(format!("before-{}", self.ring.current().id())),
-                    )
-                    .is_ok()
-            }
-            false => has_own_secrets || wrapping.is_empty() || self.path.exists(),
+        let is_adopted = if self.has_foreign_file {
+            has_own_secrets
+                && std::fs::rename(
+                    &self.path,
+                    self.path
+                        .with_extension(format!("before-{}", self.ring.current().id())),
+                )
+                .is_ok()
+        } else {
+            has_own_secrets || wrapping.is_empty() || self.path.exists()
         };
         is_adopted
             .then_some(())

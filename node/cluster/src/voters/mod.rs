@@ -96,16 +96,15 @@ impl VoterManager {
                 .as_ref()
                 .map_or(&status.target, |list| &list.names);
             let is_urgent = !status.is_in_force && names.contains(self.handle.node());
-            match self.documents.is_caught_up() {
-                true => {
-                    tokio::time::sleep(if is_urgent {
-                        URGENT_INTERVAL
-                    } else {
-                        POLL_INTERVAL
-                    })
-                    .await
-                }
-                false => drop(timeout(POLL_INTERVAL, self.documents.wait_until_caught_up()).await),
+            if self.documents.is_caught_up() {
+                tokio::time::sleep(if is_urgent {
+                    URGENT_INTERVAL
+                } else {
+                    POLL_INTERVAL
+                })
+                .await
+            } else {
+                drop(timeout(POLL_INTERVAL, self.documents.wait_until_caught_up()).await)
             }
         }
     }

@@ -256,9 +256,12 @@ fn read_backup(file: &Path, args: &PassphraseArgs) -> Result<BackupContents, Com
     };
     let opened = file::open(&bytes, &passphrase);
     let passphrase_on_stdin = is_stdio(file) && args.passphrase_file.is_none();
-    Ok(opened.with_context(|| match passphrase_on_stdin {
-        true => "standard input, after its first line with the passphrase".to_owned(),
-        false => file.display().to_string(),
+    Ok(opened.with_context(|| {
+        if passphrase_on_stdin {
+            "standard input, after its first line with the passphrase".to_owned()
+        } else {
+            file.display().to_string()
+        }
     })?)
 }
 

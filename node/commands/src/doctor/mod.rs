@@ -78,9 +78,10 @@ pub(super) fn run(args: &DoctorArgs) -> CommandResult {
     } else {
         print(&report.to_text())?;
     }
-    match report.is_clean() {
-        true => Ok(()),
-        false => Err(CommandError::Unhealthy),
+    if report.is_clean() {
+        Ok(())
+    } else {
+        Err(CommandError::Unhealthy)
     }
 }
 

@@ -39,17 +39,19 @@ pub(super) fn check_login_redirect(
         .match_indices('/')
         .nth(2)
         .map_or(url.len(), |(index, _)| index);
-    let absolute_url = match location.starts_with('/') && !location.starts_with("//") {
-        true => format!("{}{location}", url.get(..origin_end).unwrap_or_default()),
-        false => location.clone(),
+    let absolute_url = if location.starts_with('/') && !location.starts_with("//") {
+        format!("{}{location}", url.get(..origin_end).unwrap_or_default())
+    } else {
+        location.clone()
     };
-    match absolute_url == format!("{url}/login") {
-        true => CheckOutcome::Passed,
-        false => CheckOutcome::failure(
+    if absolute_url == format!("{url}/login") {
+        CheckOutcome::Passed
+    } else {
+        CheckOutcome::failure(
             "public-address",
             format!("{url}/ redirects to {absolute_url} instead of {url}/login."),
             "Set `http.public_url` to the URL that users see, and do not let the reverse proxy rewrite paths or redirects.",
-        ),
+        )
     }
 }
 
@@ -124,16 +126,17 @@ pub(super) fn check_client_address(echo: &ProbeResponse, local: Option<IpAddr>) 
 
 /// Checks that the proxy overwrites `X-Forwarded-Proto`.
 pub(super) fn check_scheme(echo: &ProbeResponse) -> CheckOutcome {
-    match echo.https || !echo.trusted {
-        true => CheckOutcome::Passed,
-        false => CheckOutcome::failure(
+    if echo.https || !echo.trusted {
+        CheckOutcome::Passed
+    } else {
+        CheckOutcome::failure(
             "scheme",
             format!(
                 "{} treats requests as plain HTTP: the proxy forwards the client's `X-Forwarded-Proto`.",
                 echo.node
             ),
             "Let the proxy overwrite `X-Forwarded-Proto` with the scheme that the client uses.",
-        ),
+        )
     }
 }
 

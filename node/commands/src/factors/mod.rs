@@ -114,18 +114,20 @@ pub(super) fn run(args: &FactorsArgs) -> CommandResult {
     match &args.command {
         FactorsCommand::List { limit, node, json } => {
             let response = fetch_factors(node, &[("limit", Some(limit.to_string()))])?;
-            match json {
-                true => print_json(&response),
-                false => print_list(&parse_response(&response)?),
+            if *json {
+                print_json(&response)
+            } else {
+                print_list(&parse_response(&response)?)
             }
         }
         FactorsCommand::Show { name, node, json } => {
             let response = fetch_factors(node, &[("user", Some(name.clone()))])?;
             let listing: MfaUserList<Value> = parse_response(&response)?;
             let user = listing.users.first().unwrap_or(&Value::Null);
-            match json {
-                true => print_json(user),
-                false => print(&render_user(&parse_response(user)?)),
+            if *json {
+                print_json(user)
+            } else {
+                print(&render_user(&parse_response(user)?))
             }
         }
         FactorsCommand::WithoutQuorum(args) => crate::outage::without_quorum(args),

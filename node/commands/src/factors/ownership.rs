@@ -189,11 +189,11 @@ impl OwnershipScan {
     /// Returns the missing users that a cleanup skips because they have no id, and so may only have
     /// been renamed.
     fn kept_without_id(&self, selected: &[OwnerStatus]) -> Vec<String> {
-        match selected.contains(&OwnerStatus::Gone)
-            && !selected.contains(&OwnerStatus::GoneWithoutId)
+        if selected.contains(&OwnerStatus::Gone) && !selected.contains(&OwnerStatus::GoneWithoutId)
         {
-            true => self.names_with_status(&[OwnerStatus::GoneWithoutId]),
-            false => Vec::new(),
+            self.names_with_status(&[OwnerStatus::GoneWithoutId])
+        } else {
+            Vec::new()
         }
     }
 
@@ -238,9 +238,10 @@ fn is_small_share(affected: usize, total: usize) -> bool {
 }
 
 pub(super) fn clean(args: &CleanArgs) -> CommandResult {
-    let gone: &[OwnerStatus] = match args.without_id {
-        true => &[OwnerStatus::Gone, OwnerStatus::GoneWithoutId],
-        false => &[OwnerStatus::Gone],
+    let gone: &[OwnerStatus] = if args.without_id {
+        &[OwnerStatus::Gone, OwnerStatus::GoneWithoutId]
+    } else {
+        &[OwnerStatus::Gone]
     };
     let (args, client) = (&args.people, AdminClient::new(&args.people.node)?);
     // Fetch both scans before changing anything.

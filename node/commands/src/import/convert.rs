@@ -205,9 +205,12 @@ fn apply_rule(
 ) -> PropertyOutcome {
     let canonical = property.canonical();
     let value = placeholders.resolve(&property.value);
-    let value = value.and_then(|value| match value.starts_with("{c") {
-        true => Err(directories::ENCRYPTED_NOTE.to_owned()),
-        false => Ok(value),
+    let value = value.and_then(|value| {
+        if value.starts_with("{c") {
+            Err(directories::ENCRYPTED_NOTE.to_owned())
+        } else {
+            Ok(value)
+        }
     });
     let unsupported =
         |security: bool, note: String| (ImportStatus::NotSupported { security }, note);

@@ -480,9 +480,12 @@ pub(super) fn import(
         .filter_map(|name| split_ldap_property(&name).map(|(number, _)| number))
         .collect();
     let has_several = numbers.len() > 1;
-    let name_of = |number: usize| match has_several {
-        true => format!("ldap{number}"),
-        false => "ldap".to_owned(),
+    let name_of = |number: usize| {
+        if has_several {
+            format!("ldap{number}")
+        } else {
+            "ldap".to_owned()
+        }
     };
     let mut directories: BTreeMap<usize, DirectoryDraft> = BTreeMap::new();
     for property in properties {

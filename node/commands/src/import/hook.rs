@@ -70,13 +70,13 @@ pub(super) fn import(
     for ((kind, _), mut group) in groups {
         let note = if keys.is_empty() {
             keys = convert_group(kind, &mut group, public_url);
-            match group.blockers.is_empty() {
-                true => "has no equivalent: see docs/operating/hook.md#endpoints-for-apereo-cas"
-                    .to_owned(),
-                false => format!(
+            if group.blockers.is_empty() {
+                "has no equivalent: see docs/operating/hook.md#endpoints-for-apereo-cas".to_owned()
+            } else {
+                format!(
                     "this endpoint is not imported: {}",
                     group.blockers.join("; ")
-                ),
+                )
             }
         } else {
             "Castor has one login hook, and another endpoint is imported: call both from a hook of your own".to_owned()

@@ -52,9 +52,12 @@ impl PendingDecision<'_> {
                 _ => ranges.push((line, line)),
             }
         }
-        let labels = ranges.iter().map(|(first, last)| match first == last {
-            true => first.to_string(),
-            false => format!("{first}-{last}"),
+        let labels = ranges.iter().map(|(first, last)| {
+            if first == last {
+                first.to_string()
+            } else {
+                format!("{first}-{last}")
+            }
         });
         labels.collect::<Vec<_>>().join(", ")
     }

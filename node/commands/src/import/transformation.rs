@@ -69,11 +69,10 @@ pub(super) fn import(
         stripped.len() == numbers.len() && stripped.iter().all(|(_, entry)| entry == first);
     let value = Value::Array(first.iter().map(|domain| domain.as_str().into()).collect());
     for (line, domains) in &stripped {
-        let mapping = match all_agree {
-            true => FieldMapping::Set("drop_domains", value.clone()),
-            false => {
-                FieldMapping::Manual(format!("{}: {ALL_DIRECTORIES_NOTE}", domains.join(", ")))
-            }
+        let mapping = if all_agree {
+            FieldMapping::Set("drop_domains", value.clone())
+        } else {
+            FieldMapping::Manual(format!("{}: {ALL_DIRECTORIES_NOTE}", domains.join(", ")))
         };
         record_mapping(outcomes, *line, SETTING, mapping);
     }

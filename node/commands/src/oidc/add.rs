@@ -255,13 +255,15 @@ fn render_text(client: &OidcClient, provider: &OidcEndpoints) -> String {
         (None, "private_key_jwt") => "none: it signs with its own key (private_key_jwt)",
         (None, _) => "in the file of its definition",
     };
-    let scopes = match client.scopes.is_empty() {
-        true => DEFAULT_SCOPES.join(" "),
-        false => client.scopes.join(" "),
+    let scopes = if client.scopes.is_empty() {
+        DEFAULT_SCOPES.join(" ")
+    } else {
+        client.scopes.join(" ")
     };
-    let uris = match client.redirect_uris.is_empty() {
-        true => "any that match the pattern in its definition".to_owned(),
-        false => client.redirect_uris.join("\n                 "),
+    let uris = if client.redirect_uris.is_empty() {
+        "any that match the pattern in its definition".to_owned()
+    } else {
+        client.redirect_uris.join("\n                 ")
     };
     let rows = [
         ("issuer", provider.issuer.as_str()),

@@ -87,12 +87,13 @@ pub(super) fn parse_rows(
     }
     let width = header.len();
     Ok(rows.map(move |CsvRow { line, cells: row }| {
-        let entry = match row.len() == width {
-            true => Ok(parse_row(&row, indexes)),
-            false => Err(format!(
+        let entry = if row.len() == width {
+            Ok(parse_row(&row, indexes))
+        } else {
+            Err(format!(
                 "it has {} columns, and the first line has {width}",
                 row.len()
-            )),
+            ))
         };
         (line, entry)
     }))

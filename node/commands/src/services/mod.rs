@@ -140,10 +140,13 @@ pub(super) fn run(args: &ServicesArgs) -> CommandResult {
             stored,
             socket,
             json,
-        } => match stored {
-            true => stored::list(&NodeArgs::new(socket.clone(), source.config.clone()), *json),
-            false => list(source, socket.clone(), *json),
-        },
+        } => {
+            if *stored {
+                stored::list(&NodeArgs::new(socket.clone(), source.config.clone()), *json)
+            } else {
+                list(source, socket.clone(), *json)
+            }
+        }
         ServicesCommand::Put(args) => stored::put(args),
         ServicesCommand::Get(args) => stored::get(args),
         ServicesCommand::Delete(args) => stored::delete(args),

@@ -33,9 +33,10 @@ pub(super) fn strip_marker(text: &str) -> (String, Option<String>) {
     let version = marker.as_str().unwrap_or_default();
     let stripped = text.replacen(&marker_line(version), "", 1);
     // An editor may have reformatted the marker.
-    let stripped = match stripped.contains(MARKER_FIELD) {
-        true => format!("{document:#}"),
-        false => stripped,
+    let stripped = if stripped.contains(MARKER_FIELD) {
+        format!("{document:#}")
+    } else {
+        stripped
     };
     (stripped, Some(version.to_owned()))
 }

@@ -184,9 +184,10 @@ fn list_extra_files(
             if is_leftover || is_handled || configured.contains(&Some(path.as_path())) {
                 continue;
             }
-            match path.is_dir() {
-                true => folders.push(path),
-                false => paths.push(path),
+            if path.is_dir() {
+                folders.push(path)
+            } else {
+                paths.push(path)
             }
         }
     }

@@ -126,9 +126,10 @@ fn read_export(path: &Path) -> anyhow::Result<NodeExport> {
     let file_name = path.display();
     // Allow for the base64 encoding of the files.
     let max_bytes = 2 * common::MAX_EXPORT_BYTES;
-    let bytes = match path == Path::new("-") {
-        true => files::read_stream(std::io::stdin(), max_bytes),
-        false => files::read_whole(path, max_bytes),
+    let bytes = if path == Path::new("-") {
+        files::read_stream(std::io::stdin(), max_bytes)
+    } else {
+        files::read_whole(path, max_bytes)
     };
     let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {file_name}"))?);
     let text =

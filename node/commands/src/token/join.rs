@@ -112,15 +112,15 @@ pub(crate) fn run(args: &JoinArgs) -> CommandResult {
         );
     }
     let (cluster, dir) = (&token.cluster, args.dir.display());
-    print(&match args.trust_only {
-        true => format!("{node} accepts hosts that join {cluster} with this token\n"),
-        false => format!(
-            "{node} is set up as a node of {cluster}; its certificate and keys are in {dir}\n"
-        ),
+    print(&if args.trust_only {
+        format!("{node} accepts hosts that join {cluster} with this token\n")
+    } else {
+        format!("{node} is set up as a node of {cluster}; its certificate and keys are in {dir}\n")
     })?;
-    match args.serve {
-        true => Err(exec_serve(args).into()),
-        false => Ok(()),
+    if args.serve {
+        Err(exec_serve(args).into())
+    } else {
+        Ok(())
     }
 }
 

@@ -187,9 +187,10 @@ impl UpstreamConfig {
     /// Returns the configured form of the callback URL, or the protocol's default.
     pub fn callback_style(&self) -> CallbackUrlStyle {
         let by_query = self.saml.is_some() || self.github.is_some();
-        self.return_by.unwrap_or(match by_query {
-            true => CallbackUrlStyle::Query,
-            false => CallbackUrlStyle::Path,
+        self.return_by.unwrap_or(if by_query {
+            CallbackUrlStyle::Query
+        } else {
+            CallbackUrlStyle::Path
         })
     }
 

@@ -69,11 +69,10 @@ impl MetadataFetcher {
             return Ok(not_found);
         }
         if !status.is_success() {
-            let remedy = match status.is_redirection() {
-                true => {
-                    ": Castor does not follow redirects, so set metadataLocation to the target URL"
-                }
-                false => "",
+            let remedy = if status.is_redirection() {
+                ": Castor does not follow redirects, so set metadataLocation to the target URL"
+            } else {
+                ""
             };
             return Err(format!("status {}{remedy}", status.as_u16()).into());
         }

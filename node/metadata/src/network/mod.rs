@@ -298,9 +298,10 @@ impl MetadataResolver {
             return;
         };
         let started = clock::timer_now();
-        let _permit = match job.feed.is_mdq() {
-            true => None,
-            false => Some(self.0.downloads.acquire().await),
+        let _permit = if job.feed.is_mdq() {
+            None
+        } else {
+            Some(self.0.downloads.acquire().await)
         };
         let mut outcome = fetcher
             .fetch(job, add_elapsed(now, started.elapsed()))
@@ -354,9 +355,10 @@ fn schedule_for(rank: u32, cached: Option<&CachedMetadata>) -> FetchSchedule {
     let interval = RETRY_INTERVAL * rank.max(1);
     FetchSchedule {
         initial_delay: cached.map_or(URGENT_DELAY_PER_RANK, |_| RETRY_INTERVAL) * rank,
-        retry_interval: match cached.is_some_and(CachedMetadata::is_large) {
-            true => interval + LARGE_RETRY_DELAY,
-            false => interval,
+        retry_interval: if cached.is_some_and(CachedMetadata::is_large) {
+            interval + LARGE_RETRY_DELAY
+        } else {
+            interval
         },
         is_uncached: false,
     }

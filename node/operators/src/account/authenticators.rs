@@ -72,9 +72,10 @@ pub(super) async fn remove(request: SignedInRequest) -> Response {
                 resource,
             );
             request.notify_user(MfaEvent::Removed(factor), &request.client.request_id);
-            let query = match request.may_use_passkeys() {
-                true => format!("?{}", super::passkeys::REMOVED_QUERY),
-                false => String::new(),
+            let query = if request.may_use_passkeys() {
+                format!("?{}", super::passkeys::REMOVED_QUERY)
+            } else {
+                String::new()
             };
             request.flash_success(&query, "account_removed", &[("name", name)])
         }

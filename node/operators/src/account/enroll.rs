@@ -107,9 +107,10 @@ impl SignedInRequest {
 
     /// Returns the name that the user entered, or a default in the user's language.
     fn new_authenticator_name(&self, factor: Factor, seed: &ChallengeSeed) -> String {
-        let key = match seed.is_passkey {
-            true => "key_passkey_unnamed".to_owned(),
-            false => format!("{}_unnamed", factor.names().slug),
+        let key = if seed.is_passkey {
+            "key_passkey_unnamed".to_owned()
+        } else {
+            format!("{}_unnamed", factor.names().slug)
         };
         let theme = self.site.sso.web.renderer();
         let catalog = theme
@@ -258,9 +259,10 @@ impl SignedInRequest {
         has_codes: bool,
     ) -> Response {
         let (names, context) = (factor.names(), self.context());
-        let (slug, audit_label, mail) = match is_passkey {
-            true => ("passkey", "a passkey", MfaEvent::PasskeyEnabled),
-            false => (names.slug, names.audit_name, MfaEvent::Added(factor)),
+        let (slug, audit_label, mail) = if is_passkey {
+            ("passkey", "a passkey", MfaEvent::PasskeyEnabled)
+        } else {
+            (names.slug, names.audit_name, MfaEvent::Added(factor))
         };
         context.audit(
             AuditAction::SecondFactorRegistered,

@@ -184,9 +184,10 @@ impl Site for AccountSite {
     ) -> Result<Option<LoginRequirement>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let max_age = match change.path.ends_with(enroll::CONFIRM_SUFFIX) {
-            true => ENROLLMENT_WINDOW_MS,
-            false => MAX_LOGIN_AGE_MS,
+        let max_age = if change.path.ends_with(enroll::CONFIRM_SUFFIX) {
+            ENROLLMENT_WINDOW_MS
+        } else {
+            MAX_LOGIN_AGE_MS
         };
         if tgt.principal.login.bypass_code_expiry().is_some() {
             // *Security*: a factor enrolled with a bypass code would grant access after the code
@@ -203,11 +204,12 @@ impl Site for AccountSite {
         let is_open = record.is_some_and(|record| {
             record.is_ok_and(|stored| stored.is_editable_without_mfa(&session_key))
         });
-        match request.auth_age_ms(tgt) <= max_age
+        if request.auth_age_ms(tgt) <= max_age
             && (is_open || tgt.principal.login.has_verified_factor())
         {
-            true => Ok(None),
-            false => request.require_reauthentication(tgt),
+            Ok(None)
+        } else {
+            request.require_reauthentication(tgt)
         }
     }
 

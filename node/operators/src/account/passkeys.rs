@@ -92,9 +92,10 @@ pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
         Ok(Err(error_key)) => return request.flash_error("", error_key, &[]),
         Err(error) => return request.save_failed(&error),
     };
-    let (action, message_key) = match enable {
-        true => (AuditAction::SecondFactorRegistered, "account_alone_done"),
-        false => (AuditAction::SecondFactorRemoved, "account_not_alone_done"),
+    let (action, message_key) = if enable {
+        (AuditAction::SecondFactorRegistered, "account_alone_done")
+    } else {
+        (AuditAction::SecondFactorRemoved, "account_not_alone_done")
     };
     if has_changed {
         context.audit(

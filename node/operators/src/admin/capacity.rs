@@ -76,9 +76,10 @@ impl Admin {
         }
         let node = |(name, zone): (NodeName, Option<ZoneName>)| {
             let index = histories.iter().position(|item| item.node == name.as_str());
-            let reason = match older_nodes.contains(&name) {
-                true => HistoryStatus::OlderRelease,
-                false => HistoryStatus::NoAnswer,
+            let reason = if older_nodes.contains(&name) {
+                HistoryStatus::OlderRelease
+            } else {
+                HistoryStatus::NoAnswer
             };
             NodeUsage {
                 name: name.to_string(),

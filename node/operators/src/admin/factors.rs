@@ -135,9 +135,10 @@ impl Admin {
     /// Like `check_reset_target`, but ignores an earlier bypass code, which may also have been
     /// issued for a mistyped name.
     pub(crate) async fn check_record_owner(&self, record: &MfaRecord) -> Option<MfaUserError> {
-        match record.factors().is_empty() {
-            true => Some(self.classify_unenrolled_user(record.user.as_str()).await),
-            false => None,
+        if record.factors().is_empty() {
+            Some(self.classify_unenrolled_user(record.user.as_str()).await)
+        } else {
+            None
         }
     }
 

@@ -163,15 +163,17 @@ impl Admin {
                     text.map_err(|error| format!("{}: {error}", path.display()))
                 });
                 let url = url.clone();
-                match released_categories(service).is_empty() {
-                    true => others.insert(FederationSource { url, signers }),
-                    false => federations.insert(FederationSource { url, signers }),
+                if released_categories(service).is_empty() {
+                    others.insert(FederationSource { url, signers })
+                } else {
+                    federations.insert(FederationSource { url, signers })
                 };
             }
         }
-        let servers = match federations.is_empty() {
-            true => others,
-            false => federations,
+        let servers = if federations.is_empty() {
+            others
+        } else {
+            federations
         };
         servers.into_iter().take(MAX_MDQ_SERVERS).collect()
     }

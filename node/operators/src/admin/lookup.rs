@@ -180,9 +180,10 @@ impl Admin {
 
     /// Returns the name for the audit log, masked if no such user exists.
     pub(crate) async fn audit_name(&self, name: &str) -> String {
-        match self.user_exists(name).await {
-            true => name.to_owned(),
-            false => self.throttle.mask(name),
+        if self.user_exists(name).await {
+            name.to_owned()
+        } else {
+            self.throttle.mask(name)
         }
     }
 

@@ -152,9 +152,10 @@ pub(super) async fn activate(
     };
     let same_kind = keys.into_iter().filter(|(_, key)| key.kind() == kind);
     let changes = same_kind.map(|(mut stored, _)| {
-        stored.state = match stored.kid == request.kid {
-            true => SamlKeyState::Active,
-            false => SamlKeyState::Published,
+        stored.state = if stored.kid == request.kid {
+            SamlKeyState::Active
+        } else {
+            SamlKeyState::Published
         };
         (stored.kid.clone(), Some(stored))
     });

@@ -209,14 +209,15 @@ impl Admin {
                 }
             }
         }
-        match self.is_upstream_user(name)
+        if self.is_upstream_user(name)
             || self
                 .account_sources
                 .iter()
                 .any(|source| !source.supports_lookup())
         {
-            true => Ok(String::new()),
-            false => refuse(StatusCode::NOT_FOUND, format!("{name}: no such user")),
+            Ok(String::new())
+        } else {
+            refuse(StatusCode::NOT_FOUND, format!("{name}: no such user"))
         }
     }
 
@@ -234,9 +235,10 @@ impl Admin {
         for source in &self.account_sources {
             match source.check_account(from).await {
                 HandlerOutcome::Accepted(..) => {
-                    let remedy = match needs_approval {
-                        true => "With factors.reset_needs_two, use a reset instead",
-                        false => "If both are the same user, repeat with --force",
+                    let remedy = if needs_approval {
+                        "With factors.reset_needs_two, use a reset instead"
+                    } else {
+                        "If both are the same user, repeat with --force"
                     };
                     let message = format!(
                         "{from} can still log in, and would no longer need a second factor after \

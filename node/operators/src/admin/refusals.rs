@@ -190,9 +190,10 @@ impl Admin {
     pub(crate) async fn help_desk_may_see(&self, user: &str) -> Option<bool> {
         // *Security*: at login, the name in a session may resolve to another account. Neither
         // account may be an operator's.
-        match self.is_unprivileged(user).await? {
-            true => self.help_desk_may_see_typed_name(user).await,
-            false => Some(false),
+        if self.is_unprivileged(user).await? {
+            self.help_desk_may_see_typed_name(user).await
+        } else {
+            Some(false)
         }
     }
 
@@ -368,9 +369,10 @@ fn redact_for_help_desk(refusal: RefusalRecord) -> RefusalRecord {
     let mut reasons = RefusalReason::ALL.iter();
     let reason = reasons.find(|reason| reason.name() == refusal.reason);
     // The text about a wrong redirect URI has no details of the request.
-    let text = match refusal.registered.is_empty() {
-        true => reason.map_or("", |reason| reason.explanation()),
-        false => &refusal.explanation,
+    let text = if refusal.registered.is_empty() {
+        reason.map_or("", |reason| reason.explanation())
+    } else {
+        &refusal.explanation
     };
     let redacted = RefusalRecord {
         explanation: strip_admin_commands(text),
@@ -389,9 +391,10 @@ fn strip_admin_commands(text: &str) -> String {
     let allowed: String = sentences
         .filter(|sentence| !has_admin_command(sentence))
         .collect();
-    match allowed.len() == text.len() {
-        true => allowed,
-        false => format!("{} An administrator can find out more.", allowed.trim_end()),
+    if allowed.len() == text.len() {
+        allowed
+    } else {
+        format!("{} An administrator can find out more.", allowed.trim_end())
     }
 }
 
@@ -446,9 +449,10 @@ fn shell_quote(text: &str) -> Option<String> {
     {
         return None;
     }
-    Some(match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    Some(if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     })
 }
 

@@ -159,9 +159,10 @@ pub(super) async fn activate(
         return no_such_key(&request.id);
     }
     for (id, key) in &mut keys {
-        key.state = match *id == request.id {
-            true => SamlKeyState::Active,
-            false => SamlKeyState::Published,
+        key.state = if *id == request.id {
+            SamlKeyState::Active
+        } else {
+            SamlKeyState::Published
         };
     }
     let updates = keys.into_iter().map(|(id, key)| (id, Some(key)));

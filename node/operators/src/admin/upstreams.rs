@@ -159,9 +159,10 @@ fn upstream_states(sso: &Sso) -> Vec<UpstreamState> {
 
 fn local_upstreams(sso: &Sso) -> NodeUpstreams {
     let providers = upstream_states(sso);
-    let mut templates = match providers.is_empty() {
-        true => Vec::new(),
-        false => sso.web.renderer().upstream_template_warnings(),
+    let mut templates = if providers.is_empty() {
+        Vec::new()
+    } else {
+        sso.web.renderer().upstream_template_warnings()
     };
     if sso.config.load().passkeys.is_enabled() {
         templates.extend(sso.web.renderer().passkey_template_warning());

@@ -169,9 +169,10 @@ impl SignedInRequest {
         let user = self.form.single("user").ok().flatten().unwrap_or_default();
         let user = TypedName::new(user);
         let return_path = format!("{PATH}?user={}", form::encode(user.as_str()));
-        match user.is_empty() || user.key() == self.session.tgt.principal.name.key() {
-            true => Err(Box::new(self.flash_error(&return_path, "factors_own", &[]))),
-            false => Ok((user, return_path)),
+        if user.is_empty() || user.key() == self.session.tgt.principal.name.key() {
+            Err(Box::new(self.flash_error(&return_path, "factors_own", &[])))
+        } else {
+            Ok((user, return_path))
         }
     }
 

@@ -53,9 +53,10 @@ impl ConsoleRole {
         }
         let (can_view_all, is_help_desk) =
             (roles.viewer.is_certain(), roles.help_desk.is_certain());
-        let write_access = match is_help_desk {
-            true => WriteAccess::HelpDesk,
-            false => WriteAccess::ReadOnly,
+        let write_access = if is_help_desk {
+            WriteAccess::HelpDesk
+        } else {
+            WriteAccess::ReadOnly
         };
         (can_view_all || is_help_desk).then_some(Self {
             can_view_all,
@@ -162,9 +163,10 @@ impl Site for Console {
                 request.refuse("viewer", tgt.principal.name.as_str()),
             ));
         }
-        match request.auth_age_ms(tgt) > MAX_AUTH_AGE_MS {
-            true => request.require_reauthentication(tgt),
-            false => Ok(None),
+        if request.auth_age_ms(tgt) > MAX_AUTH_AGE_MS {
+            request.require_reauthentication(tgt)
+        } else {
+            Ok(None)
         }
     }
 

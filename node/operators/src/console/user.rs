@@ -58,9 +58,10 @@ async fn show(request: SignedInRequest) -> Response {
         Err(error) => return request.admin_error_page(&error),
     };
     let user = filter.user.as_deref().unwrap_or(typed);
-    let may_see = match request.role.can_view_all {
-        true => Some(true),
-        false => admin.help_desk_may_see(user).await,
+    let may_see = if request.role.can_view_all {
+        Some(true)
+    } else {
+        admin.help_desk_may_see(user).await
     };
     if may_see != Some(true) {
         let hidden = may_see.map_or("user_unclear", |_| "user_operator");

@@ -32,9 +32,10 @@ pub(crate) fn is_invisible(c: char) -> bool {
 fn escape_invisible(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        match is_invisible(c) {
-            true => out.extend(c.escape_unicode()),
-            false => out.push(c),
+        if is_invisible(c) {
+            out.extend(c.escape_unicode())
+        } else {
+            out.push(c)
         }
     }
     out

@@ -356,9 +356,10 @@ impl RefusalDetails {
 
     /// Describes the attribute release to a SAML SP.
     pub fn for_release(entity_id: &str, decisions: Vec<ReleaseDecision>) -> Self {
-        let reason = match decisions.iter().any(ReleaseDecision::may_affect_service) {
-            true => RefusalReason::AttributesWithheld,
-            false => RefusalReason::AttributesReleased,
+        let reason = if decisions.iter().any(ReleaseDecision::may_affect_service) {
+            RefusalReason::AttributesWithheld
+        } else {
+            RefusalReason::AttributesReleased
         };
         Self {
             decisions,

@@ -139,9 +139,10 @@ impl RemoteSink {
             .collect();
         drop(state);
         let Some(file) = &self.0.spool else { return };
-        let saved = match lines.is_empty() {
-            true => remove_spool(file),
-            false => write_spool(file, &lines),
+        let saved = if lines.is_empty() {
+            remove_spool(file)
+        } else {
+            write_spool(file, &lines)
         };
         if let Err(error) = saved {
             let path = file.display();

@@ -37,8 +37,9 @@ fn search(element: &Element, id: &str, found: &mut Option<String>) -> Result<(),
     }
     let is_match = element.is(METADATA, "EntityDescriptor")
         && element.trimmed_attribute("entityID") == Some(id);
-    match is_match && found.replace(canonicalize(element, &[], None)).is_some() {
-        true => Err(MetadataError::DuplicateEntity),
-        false => Ok(()),
+    if is_match && found.replace(canonicalize(element, &[], None)).is_some() {
+        Err(MetadataError::DuplicateEntity)
+    } else {
+        Ok(())
     }
 }

@@ -344,10 +344,11 @@ pub(crate) fn check_unique_ids<'a>(
 ) -> Result<(), XmlSignatureError> {
     let mut seen = HashSet::new();
     let mut ids = elements.filter_map(|element| element.trimmed_attribute("ID"));
-    match ids.all(|id| seen.insert(id)) {
-        true => Ok(()),
-        false => Err(XmlSignatureError::Malformed(
+    if ids.all(|id| seen.insert(id)) {
+        Ok(())
+    } else {
+        Err(XmlSignatureError::Malformed(
             "two elements have the same ID",
-        )),
+        ))
     }
 }

@@ -150,9 +150,10 @@ pub fn generate_credentials(document: &mut Json, is_public: bool, rng: &Rng) {
     let suffix = random_string::<ID_SUFFIX_LEN>(rng);
     words.push(&suffix);
     document["clientId"] = json!(words.join("-"));
-    let (method, secret) = match is_public || is_native_app {
-        true => (json!("none"), Json::Null),
-        false => (Json::Null, json!(random_string::<SECRET_LEN>(rng))),
+    let (method, secret) = if is_public || is_native_app {
+        (json!("none"), Json::Null)
+    } else {
+        (Json::Null, json!(random_string::<SECRET_LEN>(rng)))
     };
     for (key, value) in [
         ("tokenEndpointAuthenticationMethod", method),

@@ -148,9 +148,10 @@ impl IdentifierContext<'_> {
     }
 
     fn principal_name(&self) -> Result<String, MissingReason> {
-        match self.principal.name.as_str().contains('@') {
-            true => Ok(self.principal.name.to_string()),
-            false => self.add_scope(self.principal.name.as_str()),
+        if self.principal.name.as_str().contains('@') {
+            Ok(self.principal.name.to_string())
+        } else {
+            self.add_scope(self.principal.name.as_str())
         }
     }
 

@@ -19,9 +19,10 @@ pub(super) fn summarize(
 ) -> Vec<ReleaseDecision> {
     let requested = provider.requested.iter();
     decisions.extend(requested.map(|entry| {
-        let rule = match entry.is_required {
-            true => ReleaseRule::NotGranted,
-            false => ReleaseRule::NotRequired,
+        let rule = if entry.is_required {
+            ReleaseRule::NotGranted
+        } else {
+            ReleaseRule::NotRequired
         };
         ReleaseDecision::withheld(short_name(&entry.name), rule, "")
     }));
@@ -72,9 +73,12 @@ pub(super) fn scope_warnings(released: &Attributes, scopes: &[String]) -> Vec<Re
         if !is_scoped && !is_same_attribute(name, "schacHomeOrganization") {
             return None;
         }
-        let mut value_scopes = values.iter().map(|value| match is_scoped {
-            true => value.split_once('@').map_or("", |(_, scope)| scope),
-            false => value,
+        let mut value_scopes = values.iter().map(|value| {
+            if is_scoped {
+                value.split_once('@').map_or("", |(_, scope)| scope)
+            } else {
+                value
+            }
         });
         let scope = value_scopes.find(|scope| !scopes.iter().any(|allowed| allowed == scope))?;
         Some(ReleaseDecision::released(

@@ -187,9 +187,10 @@ impl FederationPolicy {
     ) -> Attributes {
         let mut selected = Attributes::new();
         for (name, verdict) in self.verdicts(provider) {
-            let values = match verdict.is_allowed {
-                true => self.select_values(available, provider, name, verdict),
-                false => Err(verdict),
+            let values = if verdict.is_allowed {
+                self.select_values(available, provider, name, verdict)
+            } else {
+                Err(verdict)
             };
             decisions.push(match values {
                 Ok(values) => {
@@ -237,9 +238,10 @@ impl FederationPolicy {
             });
             empty_reason = ReleaseRule::NoRequestedValue;
         }
-        match values.is_empty() {
-            true => Err(ReleaseVerdict::deny(empty_reason, "")),
-            false => Ok(values),
+        if values.is_empty() {
+            Err(ReleaseVerdict::deny(empty_reason, ""))
+        } else {
+            Ok(values)
         }
     }
 
@@ -322,9 +324,12 @@ impl FederationPolicy {
         provider: &RequestingSp<'a>,
         code_of_conduct: Option<ReleaseVerdict<'a>>,
     ) -> Option<ReleaseVerdict<'a>> {
-        let by_category = code_of_conduct.map(|verdict| match verdict.is_allowed {
-            true => ReleaseVerdict::allow(ReleaseRule::Required, verdict.detail),
-            false => verdict,
+        let by_category = code_of_conduct.map(|verdict| {
+            if verdict.is_allowed {
+                ReleaseVerdict::allow(ReleaseRule::Required, verdict.detail)
+            } else {
+                verdict
+            }
         });
         let registrar = provider.find_registrar(&self.requested_from);
         let by_registrar =

@@ -261,12 +261,15 @@ impl AttributeSelection {
             return;
         };
         for (name, values) in selected.iter_mut().filter(|(_, values)| !values.is_empty()) {
-            provider.retain_requested(values, |request| match by_friendly_name {
-                true => request
-                    .friendly_name
-                    .as_ref()
-                    .is_some_and(|friendly| is_same_attribute(friendly, name)),
-                false => is_same_attribute(&request.name, name),
+            provider.retain_requested(values, |request| {
+                if *by_friendly_name {
+                    request
+                        .friendly_name
+                        .as_ref()
+                        .is_some_and(|friendly| is_same_attribute(friendly, name))
+                } else {
+                    is_same_attribute(&request.name, name)
+                }
             });
             if values.is_empty() {
                 decisions.push(ReleaseDecision::withheld(
@@ -295,9 +298,12 @@ impl AttributeSelection {
                 allowed,
             } => {
                 let requested = context.provider.iter().flat_map(|item| item.requested);
-                let names = requested.filter_map(|item| match by_friendly_name {
-                    true => item.friendly_name.clone(),
-                    false => Some(item.name.clone()),
+                let names = requested.filter_map(|item| {
+                    if *by_friendly_name {
+                        item.friendly_name.clone()
+                    } else {
+                        Some(item.name.clone())
+                    }
                 });
                 let is_allowed = |name: &String| {
                     allowed.is_empty() || allowed.iter().any(|item| is_same_attribute(item, name))

@@ -92,9 +92,10 @@ impl<'a> RequestingSp<'a> {
         rule: ReleaseRule,
         claim: &'c str,
     ) -> ReleaseVerdict<'c> {
-        match self.is_verified {
-            true => ReleaseVerdict::allow(rule, claim),
-            false => ReleaseVerdict::deny(ReleaseRule::Unverified, claim),
+        if self.is_verified {
+            ReleaseVerdict::allow(rule, claim)
+        } else {
+            ReleaseVerdict::deny(ReleaseRule::Unverified, claim)
         }
     }
 

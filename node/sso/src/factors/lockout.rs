@@ -103,12 +103,13 @@ impl MfaManager {
         {
             return false;
         }
-        let claim = |attempts: &mut FailedAttempts| match is_due(attempts) {
-            true => {
+        let claim = |attempts: &mut FailedAttempts| {
+            if is_due(attempts) {
                 attempts.warned_at = now;
                 Ok(())
+            } else {
+                Err(())
             }
-            false => Err(()),
         };
         let result = self.update_document(id, SYSTEM_AUTHOR, || FailedAttempts::new(user), claim);
         matches!(result.await, Ok(Ok(())))

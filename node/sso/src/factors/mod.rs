@@ -210,10 +210,7 @@ impl MfaManager {
         author: &str,
         change: impl Fn(&mut MfaRecord) -> bool,
     ) -> Result<bool, DocumentChangeError> {
-        let apply = |record: &mut MfaRecord| match change(record) {
-            true => Ok(()),
-            false => Err(()),
-        };
+        let apply = |record: &mut MfaRecord| if change(record) { Ok(()) } else { Err(()) };
         let changed = self.try_update(user, author, apply).await?;
         Ok(changed.is_ok())
     }

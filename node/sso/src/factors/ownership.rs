@@ -162,9 +162,10 @@ impl MfaManager {
             // Match by name if the account migrated to another source, or if the source cannot be
             // searched to detect renumbering. The user still has to verify the existing factor.
             let match_by_name = !ids_are_comparable(sources, account_source(&record.owner), id);
-            return match match_by_name || self.is_renumbered(sources, &record).await {
-                true => RecordOwnership::Own,
-                false => RecordOwnership::OtherUser,
+            return if match_by_name || self.is_renumbered(sources, &record).await {
+                RecordOwnership::Own
+            } else {
+                RecordOwnership::OtherUser
             };
         }
         let Some(old_name) = old_name else {
@@ -189,9 +190,10 @@ impl MfaManager {
     ) -> RecordOwnership {
         match self.load_record(old_name) {
             Ok(old) if !old.is_protected() && (old.owner == *id || old.owner.is_empty()) => {
-                match has_other_owner {
-                    true => RecordOwnership::OtherUser,
-                    false => RecordOwnership::Own,
+                if has_other_owner {
+                    RecordOwnership::OtherUser
+                } else {
+                    RecordOwnership::Own
                 }
             }
             Ok(old) if old.owner == *id => {
@@ -332,12 +334,13 @@ impl MfaManager {
             }
             last_copy = Some(to_json(&moved));
             self.move_tokens(&moved, author).await?;
-            let clear = |record: &mut MfaRecord| match to_json(record) == to_json(&old) {
-                true => {
+            let clear = |record: &mut MfaRecord| {
+                if to_json(record) == to_json(&old) {
                     record.clear();
                     Ok(())
+                } else {
+                    Err(())
                 }
-                false => Err(()),
             };
             let cleared =
                 self.update_document(record_id(from), author, || MfaRecord::new(from), clear);

@@ -101,9 +101,10 @@ impl QuorumOverride {
     /// Returns the nodes that decide on a challenge that was issued for the voters. If it predates
     /// this process, a previous incarnation may have accepted it, which only the voters know.
     pub(crate) fn deciders_for_challenge(&self, issued_at: u64) -> AcceptorSet {
-        match issued_at >= self.started_at {
-            true => self.deciders(),
-            false => AcceptorSet::Voters,
+        if issued_at >= self.started_at {
+            self.deciders()
+        } else {
+            AcceptorSet::Voters
         }
     }
 

@@ -138,12 +138,13 @@ impl MfaManager {
     /// # Errors
     /// Fails with a message that asks for an upgrade.
     pub(super) fn require_token_support(&self) -> Result<(), DocumentChangeError> {
-        match self.tickets.all_support_format(HARDWARE_TOKENS_FEATURE) {
-            true => Ok(()),
-            false => Err(DocumentChangeError::Rejected(
+        if self.tickets.all_support_format(HARDWARE_TOKENS_FEATURE) {
+            Ok(())
+        } else {
+            Err(DocumentChangeError::Rejected(
                 "a node of an older release would not accept it: upgrade all nodes first"
                     .to_owned(),
-            )),
+            ))
         }
     }
 

@@ -180,9 +180,10 @@ fn classify_error(error: &Error, is_rcpt_reply: bool) -> SendMailError {
     let reply = error.source().map(ToString::to_string).unwrap_or_default();
     let code = error.status().filter(|_| is_rcpt_reply).map(u16::from);
     // Other rejections concern Castor's setup, which an operator may fix before the next attempt.
-    match error.is_permanent() && is_recipient_rejection(&reply, code) {
-        true => SendMailError::recipient_rejected(error.to_string()),
-        false => SendMailError::transient(error.to_string()),
+    if error.is_permanent() && is_recipient_rejection(&reply, code) {
+        SendMailError::recipient_rejected(error.to_string())
+    } else {
+        SendMailError::transient(error.to_string())
     }
 }
 

@@ -256,9 +256,10 @@ impl RequestContext<'_> {
     }
 
     fn send_to_hop(&self, hop: LogoutHop) -> Response {
-        match hop.form.is_empty() {
-            true => self.redirect(&hop.url),
-            false => self.auto_post_page(&hop.url, &hop.name, hop.form),
+        if hop.form.is_empty() {
+            self.redirect(&hop.url)
+        } else {
+            self.auto_post_page(&hop.url, &hop.name, hop.form)
         }
     }
 

@@ -574,12 +574,12 @@ impl RequestContext<'_> {
     ) {
         let what = format!("SAML response for {entity_id}");
         let event = self.audit_event(AuditAction::SamlResponseCreated, Some(who), what);
-        match decisions.is_empty() {
-            true => self.sso.audit.record(&event),
-            false => self
-                .sso
+        if decisions.is_empty() {
+            self.sso.audit.record(&event)
+        } else {
+            self.sso
                 .audit
-                .record_refusal(&event, RefusalDetails::for_release(entity_id, decisions)),
+                .record_refusal(&event, RefusalDetails::for_release(entity_id, decisions))
         }
     }
 

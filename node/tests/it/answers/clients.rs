@@ -104,9 +104,10 @@ fn positional_and_substring_parsers_find_the_result() {
             (is_success(&case), is_success(&case)),
             "{case}"
         );
-        let child = match is_success(&case) {
-            true => "authenticationSuccess",
-            false => "authenticationFailure",
+        let child = if is_success(&case) {
+            "authenticationSuccess"
+        } else {
+            "authenticationFailure"
         };
         assert_eq!(first_child(&body), child, "{case}");
         let expected_status = if case == "INTERNAL_ERROR" {
@@ -121,9 +122,10 @@ fn positional_and_substring_parsers_find_the_result() {
 #[test]
 fn cas1_response_is_two_lines_starting_with_yes_or_no() {
     for (case, _, body) in load_snapshots("validation", "txt") {
-        let expected = match is_success(&case) {
-            true => "yes\ncasuser\n",
-            false => "no\n\n",
+        let expected = if is_success(&case) {
+            "yes\ncasuser\n"
+        } else {
+            "no\n\n"
         };
         assert_eq!(body, expected, "{case}");
     }

@@ -377,9 +377,10 @@ async fn hook_can_deny_each_output_after_login() {
     hook.set_handler(|request| {
         let is_allowed =
             request["event"] == "login" || request["service"]["url"] == PROXY_SERVICE_URL;
-        Some(match is_allowed {
-            true => json!({ "result": "allow", "attributes": { "room": ["attic"] } }),
-            false => json!({ "result": "deny" }),
+        Some(if is_allowed {
+            json!({ "result": "allow", "attributes": { "room": ["attic"] } })
+        } else {
+            json!({ "result": "deny" })
         })
     });
     for login in [Login::Password, Login::Rest, Login::Ecp] {

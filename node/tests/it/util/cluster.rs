@@ -372,9 +372,10 @@ pub(crate) async fn eventually<T>(
 fn load_config(index: usize, files: &ClusterFiles, options: &ClusterOptions) -> NodeInputs {
     let set = options.settings.iter();
     let set = set.map(|(key, value)| format!("{key}={value}")).collect();
-    let token = match options.without_token {
-        true => String::new(),
-        false => format!("token = \"{TOKEN}\"\n"),
+    let token = if options.without_token {
+        String::new()
+    } else {
+        format!("token = \"{TOKEN}\"\n")
     };
     let mut preflight = files.load_node_config(&format!("n{index}"), &(token + CONFIG), set);
     let sources = options.attribute_sources.iter();

@@ -106,9 +106,10 @@ fn interrupt_verdict(response: InterruptResponse) -> HookVerdict {
             url: url.as_str().unwrap_or_default().to_owned(),
         };
         // Links that cannot be rendered as such are displayed as text.
-        match !is_blocked && link.is_safe() && links.len() < MAX_LINKS {
-            true => links.push(link),
-            false => text.push_str(&format!("\n{}: {}", link.text, link.url)),
+        if !is_blocked && link.is_safe() && links.len() < MAX_LINKS {
+            links.push(link)
+        } else {
+            text.push_str(&format!("\n{}: {}", link.text, link.url))
         }
     }
     if is_blocked {

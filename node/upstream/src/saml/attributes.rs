@@ -56,12 +56,15 @@ pub(super) fn trusted_attributes(
         let has_official = received
             .clone()
             .any(|(name, _)| is_same_attribute(name, claim));
-        let matches_claim = |name: &String| match has_official {
-            true => is_same_attribute(name, claim),
-            false => assertion
-                .friendly_names
-                .iter()
-                .any(|(friendly, key)| friendly == claim && key == name),
+        let matches_claim = |name: &String| {
+            if has_official {
+                is_same_attribute(name, claim)
+            } else {
+                assertion
+                    .friendly_names
+                    .iter()
+                    .any(|(friendly, key)| friendly == claim && key == name)
+            }
         };
         let matching = received.clone().filter(|(name, _)| matches_claim(name));
         let mut values = matching

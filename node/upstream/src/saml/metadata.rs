@@ -204,10 +204,13 @@ impl IdpMetadataSource {
         now: Timestamp,
     ) -> Result<Arc<RemoteIdp>, UpstreamError> {
         let is_member = self.settings.discovery_url.is_some();
-        let refuse = |detail: &str| match is_member {
-            true => UpstreamErrorKind::NotAllowed
-                .with_detail(format!("{}: {detail}", entity.unwrap_or_default())),
-            false => invalid(detail),
+        let refuse = |detail: &str| {
+            if is_member {
+                UpstreamErrorKind::NotAllowed
+                    .with_detail(format!("{}: {detail}", entity.unwrap_or_default()))
+            } else {
+                invalid(detail)
+            }
         };
         let mut providers = metadata.providers.iter();
         let idp = match entity {
@@ -232,14 +235,15 @@ impl IdpMetadataSource {
         }
         let discovery_url = self.settings.discovery_url.as_deref();
         let mut endpoints = idp.sso_services.iter().chain(&idp.logout_services);
-        match endpoints.all(|item| {
+        if endpoints.all(|item| {
             is_allowed_endpoint(&item.location, discovery_url)
                 && is_allowed_endpoint(item.response_url(), discovery_url)
         }) {
-            true => Ok(Arc::clone(idp)),
-            false => Err(invalid(
+            Ok(Arc::clone(idp))
+        } else {
+            Err(invalid(
                 "the metadata has a URL without https, or with a private address",
-            )),
+            ))
         }
     }
 

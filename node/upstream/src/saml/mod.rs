@@ -76,11 +76,12 @@ impl SamlUpstream {
                     "{error}; the file must have a key and its certificate"
                 ))
             })?;
-            match key.can_decrypt() {
-                true => Ok(key),
-                false => Err(describe(
+            if key.can_decrypt() {
+                Ok(key)
+            } else {
+                Err(describe(
                     "assertion encryption requires an RSA key".to_owned(),
-                )),
+                ))
             }
         });
         Ok(Self {

@@ -488,9 +488,10 @@ fn login_context(
         warn_checked => login.warn_checked,
         flow_fields => Value::from_safe_string(flow_fields(&login.execution, "submit")),
     };
-    match login.without_password {
-        true => ("choice.html", context),
-        false => ("login.html", context),
+    if login.without_password {
+        ("choice.html", context)
+    } else {
+        ("login.html", context)
     }
 }
 

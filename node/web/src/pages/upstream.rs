@@ -74,9 +74,10 @@ pub(super) fn link_values(links: &[ProviderLink], texts: &LocalizedMessages) -> 
 
 impl ProviderSession {
     pub(super) fn context(&self, texts: &LocalizedMessages) -> Value {
-        let key = match self.has_ended {
-            true => "signed_out_upstream_too",
-            false => "signed_out_upstream",
+        let key = if self.has_ended {
+            "signed_out_upstream_too"
+        } else {
+            "signed_out_upstream"
         };
         context! {
             has_ended => self.has_ended,

@@ -112,9 +112,10 @@ fn validate_language(
 }
 
 fn require_fields(page: &str, fields: &[String], message: &str) -> Result<(), WebError> {
-    match fields.iter().all(|field| page.contains(field)) {
-        true => Ok(()),
-        false => Err(WebError(message.to_owned())),
+    if fields.iter().all(|field| page.contains(field)) {
+        Ok(())
+    } else {
+        Err(WebError(message.to_owned()))
     }
 }
 

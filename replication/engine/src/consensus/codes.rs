@@ -192,9 +192,10 @@ impl Engine {
     /// peer's ticket is then returned unchanged, and its view matches no member.
     pub(crate) fn rebuild_token_ticket(&self, ticket: SingleUseBody) -> SingleUseBody {
         let token = OneTimeToken::from_body(&ticket.body, self.config.step_ms);
-        let rebuilt = token.and_then(|token| match ticket.body.is_one_time_code() {
-            true => self.build_token_ticket(token, &AcceptorSet::Voters),
-            false => {
+        let rebuilt = token.and_then(|token| {
+            if ticket.body.is_one_time_code() {
+                self.build_token_ticket(token, &AcceptorSet::Voters)
+            } else {
                 self.build_token_ticket(token, &AcceptorSet::Members(ticket.body.view.clone()))
             }
         });
@@ -237,10 +238,11 @@ impl Engine {
             .into_iter()
             .filter(|limit| !is_after(current, *limit))
             .max();
-        let first_step = match self.wall_clock.is_confirmed() && self.is_list_in_force() {
-            true => limit.map_or(current, |limit| limit.saturating_add(1)),
+        let first_step = if self.wall_clock.is_confirmed() && self.is_list_in_force() {
+            limit.map_or(current, |limit| limit.saturating_add(1))
+        } else {
             // Estimate as if both conditions were met now.
-            false => self.latest_step(self.ticket_time()) + 1,
+            self.latest_step(self.ticket_time()) + 1
         };
         let start = first_step.saturating_mul(self.config.step_ms);
         is_voter.then(|| start.saturating_sub(self.wall_time()))

@@ -135,9 +135,10 @@ impl Engine {
     /// Returns the step after which this node knows its own votes. It is `u64::MAX` until the wall
     /// time is confirmed.
     pub(crate) fn known_horizon(&self) -> u64 {
-        match self.wall_clock.is_confirmed() {
-            true => self.votes.horizon,
-            false => u64::MAX,
+        if self.wall_clock.is_confirmed() {
+            self.votes.horizon
+        } else {
+            u64::MAX
         }
     }
 

@@ -199,7 +199,7 @@ impl<'d> UnpackedVisit<'d> {
         }
     }
 
-    fn to_ref<'u>(&self, table: &'u UrlTable) -> (ServiceKey, VisitRef<'d, 'u>) {
+    fn as_visit_ref<'u>(&self, table: &'u UrlTable) -> (ServiceKey, VisitRef<'d, 'u>) {
         let (key, url, rest) = self.resolve_url(table);
         let stored = VisitRef {
             stamp: self.stamp,
@@ -249,7 +249,7 @@ impl PackedVisits {
         let mut uses: Vec<_> = stored
             .visits
             .iter()
-            .map(|visit| visit.to_ref(table))
+            .map(|visit| visit.as_visit_ref(table))
             .collect();
         let incoming = change.services.iter();
         let incoming: Vec<_> = incoming

@@ -52,12 +52,13 @@ impl Invariant for RefreshTokens {
                     .max();
                 let is_late = last
                     .is_some_and(|last| response.request.sent_at > last + grace + 3 * TOLERANCE);
-                match had_rotated && is_late {
-                    true => Err(format!(
+                if had_rotated && is_late {
+                    Err(format!(
                         "node {} had replaced token {presented} of grant {grant} long ago, and gave {next} for it",
                         response.request.node
-                    )),
-                    false => Ok(()),
+                    ))
+                } else {
+                    Ok(())
                 }
             }
             _ => Ok(()),

@@ -56,16 +56,17 @@ impl Workload {
         let record = self.ledger.codes.entry(code).or_default();
         record.first_sent.entry(attempt).or_insert(world.now);
         let since = step * world.step_ms;
-        let token = match credential < FIRST_VALUE_CREDENTIAL {
-            true => OneTimeToken::Code(Code {
+        let token = if credential < FIRST_VALUE_CREDENTIAL {
+            OneTimeToken::Code(Code {
                 of: credential.into(),
                 step,
-            }),
-            false => OneTimeToken::Value(Value {
+            })
+        } else {
+            OneTimeToken::Value(Value {
                 of: credential.into(),
                 since,
                 until: since + VALUE_STEPS * world.step_ms,
-            }),
+            })
         };
         let command = Command::UseOnce {
             token,

@@ -208,12 +208,13 @@ fn list(free: bool, node: &NodeArgs, json: bool) -> CommandResult {
         listing.tokens.retain(is_free);
         response["tokens"] = listing.tokens.into();
     }
-    match json {
-        true => print_json(&response),
-        false => print(&table::render(
+    if json {
+        print_json(&response)
+    } else {
+        print(&table::render(
             &COLUMNS,
             &parse_response::<HardwareTokenList>(&response)?.tokens,
-        )),
+        ))
     }
 }
 
@@ -265,9 +266,10 @@ fn import(args: &ImportTokensArgs) -> CommandResult {
             .rejected
             .iter()
             .for_each(|reason| print_stderr(reason));
-        let verb = match args.dry_run {
-            true => "would be imported",
-            false => "imported",
+        let verb = if args.dry_run {
+            "would be imported"
+        } else {
+            "imported"
         };
         let suffix = match existing.len() {
             0 => String::new(),

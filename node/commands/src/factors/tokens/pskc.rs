@@ -115,9 +115,10 @@ pub(super) fn parse(
         (serial.to_owned(), parse_key_package(package, serial, &keys))
     });
     let tokens: Vec<_> = tokens.collect();
-    match tokens.is_empty() {
-        true => Err("has no token".to_owned()),
-        false => Ok(tokens),
+    if tokens.is_empty() {
+        Err("has no token".to_owned())
+    } else {
+        Ok(tokens)
     }
 }
 

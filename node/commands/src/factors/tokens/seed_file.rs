@@ -146,9 +146,10 @@ impl ParsedTokens {
         let text = decode_text(bytes).map_err(|error| invalid(&error.to_string()))?;
         let mut notes = Vec::new();
         let is_xml = text.trim_start().starts_with('<');
-        let rows = match is_xml {
-            true => pskc::parse(&text, key),
-            false => csv::parse(&text, &mut notes),
+        let rows = if is_xml {
+            pskc::parse(&text, key)
+        } else {
+            csv::parse(&text, &mut notes)
         };
         self.notes
             .extend(notes.iter().map(|note| format!("{name}: {note}")));

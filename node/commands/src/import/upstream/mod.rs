@@ -208,9 +208,12 @@ impl IdpDraft {
 
     /// Returns a path under `/etc/castor` that is named after this IdP.
     fn file_path(&self, suffix: &str) -> String {
-        let sanitize = |c: char| match c.is_alphanumeric() || "-_.".contains(c) {
-            true => c,
-            false => '+',
+        let sanitize = |c: char| {
+            if c.is_alphanumeric() || "-_.".contains(c) {
+                c
+            } else {
+                '+'
+            }
         };
         let name: String = self.name.chars().map(sanitize).collect();
         format!("/etc/castor/{name}{suffix}")
@@ -284,9 +287,10 @@ impl IdpDraft {
             _ => query(&base),
         };
         let (return_by, new_url) =
-            match old_url == path(login_url) || (by_path && old_url != query(login_url)) {
-                true => ("path", path(login_url)),
-                false => ("query", query(login_url)),
+            if old_url == path(login_url) || (by_path && old_url != query(login_url)) {
+                ("path", path(login_url))
+            } else {
+                ("query", query(login_url))
             };
         self.set("return_by", return_by, &FIELDS);
         let register = format!("register {new_url} as the callback URL at the IdP");

@@ -191,9 +191,10 @@ impl IdpDraft {
     /// domain.
     fn read_tenant(&mut self, tenant: &str, field: &str, was_v2: bool) {
         let is_id = tenant.len() == 36 && tenant.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-        let id = match is_id {
-            true => tenant.to_ascii_lowercase(),
-            false => "TENANT-ID".to_owned(),
+        let id = if is_id {
+            tenant.to_ascii_lowercase()
+        } else {
+            "TENANT-ID".to_owned()
         };
         let issuer = format!("{ENTRA_BASE_URL}{id}/v2.0");
         self.set("oidc.issuer", &*issuer, &[field]);

@@ -145,9 +145,10 @@ impl IdpDraft {
     }
 
     fn read_metadata(&mut self) {
-        let field = match self.group.has("metadata.identityprovidermetadatapath") {
-            true => "metadata.identityprovidermetadatapath",
-            false => "identityprovidermetadatapath",
+        let field = if self.group.has("metadata.identityprovidermetadatapath") {
+            "metadata.identityprovidermetadatapath"
+        } else {
+            "identityprovidermetadatapath"
         };
         let Some(location) = self.url_field(field) else {
             return;
@@ -185,9 +186,10 @@ impl IdpDraft {
         if store.is_none() {
             note.push_str(", replacing KEYSTORE with the path of the keystore");
         }
-        match self.group.has("keystorepath") {
-            true => self.group.mark_manual("keystorepath", note),
-            false => self.decisions.push(note),
+        if self.group.has("keystorepath") {
+            self.group.mark_manual("keystorepath", note)
+        } else {
+            self.decisions.push(note)
         }
     }
 }

@@ -73,19 +73,19 @@ impl UserMapping {
         let is_typed =
             self.core.value(TYPED_ID_FIELD).is_some() && !self.core.is_false(TYPED_ID_FIELD);
         provider.group.blockers.append(&mut self.core.blockers);
-        let prefix = match is_typed {
-            true => provider.kind.typed_prefix(),
-            false => String::new(),
+        let prefix = if is_typed {
+            provider.kind.typed_prefix()
+        } else {
+            String::new()
         };
-        let is_collision_free = match is_typed {
-            true => {
-                self.kinds
-                    .iter()
-                    .filter(|kind| **kind == provider.kind)
-                    .count()
-                    == 1
-            }
-            false => self.kinds.len() == 1 && !self.has_accounts,
+        let is_collision_free = if is_typed {
+            self.kinds
+                .iter()
+                .filter(|kind| **kind == provider.kind)
+                .count()
+                == 1
+        } else {
+            self.kinds.len() == 1 && !self.has_accounts
         };
         if is_typed {
             let status = ImportStatus::Mapped(vec![(SETTING, prefix.clone().into())]);
@@ -117,9 +117,10 @@ impl UserMapping {
         let [old, new] = PRINCIPAL_FIELDS;
         // In version 6, SAML clients also have a field with the new name, but the global field with
         // the old name takes precedence.
-        let fields: &[&str] = match provider.kind == Pac4jClientKind::Saml && self.core.has(old) {
-            true => &[old],
-            false => &[old, new],
+        let fields: &[&str] = if provider.kind == Pac4jClientKind::Saml && self.core.has(old) {
+            &[old]
+        } else {
+            &[old, new]
         };
         let (from_core, configured) = match provider.group.first_value(fields) {
             None if !fields.iter().any(|field| provider.group.has(field)) => {
@@ -138,9 +139,10 @@ impl UserMapping {
         let remote = renamed.find(|(_, name)| name.as_str() == Some(local.as_str()));
         let remote = remote.map_or_else(|| local.clone(), |(remote, _)| remote.clone());
         provider.set("user", &*remote, &[]);
-        let group = match from_core {
-            true => &mut self.core,
-            false => &mut provider.group,
+        let group = if from_core {
+            &mut self.core
+        } else {
+            &mut provider.group
         };
         let status = ImportStatus::Mapped(vec![(SETTING, remote.clone().into())]);
         let note = format!(

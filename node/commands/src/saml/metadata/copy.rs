@@ -79,9 +79,10 @@ pub(super) fn check_copies(
     if !problems.is_empty() {
         return check.inconclusive(problems.join("; "));
     }
-    match copies.iter().all(|copy| copy.is_verified) {
-        true => check,
-        false => check.with_caveat("the signature of the copy, because no certificate is named"),
+    if copies.iter().all(|copy| copy.is_verified) {
+        check
+    } else {
+        check.with_caveat("the signature of the copy, because no certificate is named")
     }
 }
 

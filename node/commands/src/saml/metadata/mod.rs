@@ -117,13 +117,15 @@ fn check(args: &CheckMetadataArgs) -> CommandResult {
     let page_probe = client.runtime().block_on(page_probe);
     let mut results = checks::run_all(&entity, &published.released, &page_probe, now);
     results.push(copy);
-    match args.common.json {
-        true => print_json(&report::render_json(entity.id(), &results))?,
-        false => print(&report::render_text(entity.id(), &results))?,
+    if args.common.json {
+        print_json(&report::render_json(entity.id(), &results))?
+    } else {
+        print(&report::render_text(entity.id(), &results))?
     }
-    match results.iter().any(MetadataCheck::has_errors) {
-        true => Err(CommandError::Unhealthy),
-        false => Ok(()),
+    if results.iter().any(MetadataCheck::has_errors) {
+        Err(CommandError::Unhealthy)
+    } else {
+        Ok(())
     }
 }
 

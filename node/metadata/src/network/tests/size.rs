@@ -47,9 +47,10 @@ fn unique_certificate(number: usize) -> String {
 fn write_entity(group: &mut XmlWriter, number: usize) {
     let id = format!("https://{number}.example.org/saml");
     let is_service = number * SP_COUNT % ENTITY_COUNT < SP_COUNT;
-    let (role, endpoint) = match is_service {
-        true => ("SPSSODescriptor", "AssertionConsumerService"),
-        false => ("IDPSSODescriptor", "SingleSignOnService"),
+    let (role, endpoint) = if is_service {
+        ("SPSSODescriptor", "AssertionConsumerService")
+    } else {
+        ("IDPSSODescriptor", "SingleSignOnService")
     };
     let certificate = unique_certificate(number);
     group.element(

@@ -83,9 +83,10 @@ pub(super) async fn members(State(admin): State<Admin>) -> Json<MemberList> {
     let keys = admin.keys.state();
     let banned = keys.banned().map(|node| MemberStatus {
         node: node.to_string(),
-        state: match *node != *admin.handle.node() && admin.keys.is_banned(node) {
-            true => "banned",
-            false => "earlier certificates banned",
+        state: if *node != *admin.handle.node() && admin.keys.is_banned(node) {
+            "banned"
+        } else {
+            "earlier certificates banned"
         }
         .to_owned(),
         ..MemberStatus::default()

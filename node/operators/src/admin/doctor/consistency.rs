@@ -164,9 +164,10 @@ impl SharedConfig {
         for (node, report) in unresponsive {
             let Some(info) = &report.info else { continue };
             // Another release may have other settings.
-            let settings = match info.version == local.version {
-                true => &info.settings,
-                false => &local.settings,
+            let settings = if info.version == local.version {
+                &info.settings
+            } else {
+                &local.settings
             };
             let pairs = [
                 (&self.definitions, &local.definitions, &info.definitions),

@@ -10,9 +10,10 @@ pub(super) fn to_service_pattern(input: &str) -> Option<String> {
     if input.contains(['^', '$', '\\', '*', '(', '[', '{', '|']) {
         return Some(input.to_owned());
     }
-    let address = match input.contains("://") {
-        true => input.to_owned(),
-        false => format!("https://{input}"),
+    let address = if input.contains("://") {
+        input.to_owned()
+    } else {
+        format!("https://{input}")
     };
     if address.contains(char::is_whitespace) {
         return None;

@@ -168,9 +168,10 @@ async fn render_editor(
         None if may_see => format!("{:#}", validated.document),
         None => format!("{:#}", trial::without_secrets(&validated.document)),
     };
-    let (mistakes, warnings) = match state.is_submitted || !is_new {
-        true => (validated.errors, validated.warnings),
-        false => (Vec::new(), Vec::new()),
+    let (mistakes, warnings) = if state.is_submitted || !is_new {
+        (validated.errors, validated.warnings)
+    } else {
+        (Vec::new(), Vec::new())
     };
     request.render_with_status(
         state.status,
@@ -219,9 +220,10 @@ async fn run_trial(
         return (trial.empty_context(), None);
     };
     let snapshot = request.site.sso.services.snapshot();
-    let snapshot = match is_active {
-        true => snapshot,
-        false => Arc::new(snapshot.with_definition(Arc::clone(service))),
+    let snapshot = if is_active {
+        snapshot
+    } else {
+        Arc::new(snapshot.with_definition(Arc::clone(service)))
     };
     let shadowing = trial::shadowing_definition(&snapshot, service);
     (
@@ -315,9 +317,10 @@ async fn show_prefilled_form(request: &SignedInRequest, mut draft: ServiceDraft)
     let mut validated = validate_draft(request, &draft);
     // The operator has not seen the other fields yet.
     validated.errors.retain(|error| error.field == "metadata");
-    let status = match validated.errors.is_empty() {
-        true => StatusCode::OK,
-        false => StatusCode::BAD_REQUEST,
+    let status = if validated.errors.is_empty() {
+        StatusCode::OK
+    } else {
+        StatusCode::BAD_REQUEST
     };
     let state = EditorState {
         status,

@@ -343,9 +343,12 @@ impl ServiceFields {
             Json::Null => drop(document.shift_remove(key)),
             value => drop(document.insert(key.to_owned(), value)),
         };
-        let optional = |text: &String| match text.is_empty() {
-            true => Json::Null,
-            false => json!(text),
+        let optional = |text: &String| {
+            if text.is_empty() {
+                Json::Null
+            } else {
+                json!(text)
+            }
         };
         if !eq_ignoring_whitespace(&self.name, &before.name) || self.name.is_empty() {
             put("name", json!(self.name));
@@ -394,14 +397,13 @@ impl ServiceFields {
         self.apply_access(&before, document, &mut errors);
         self.apply_release(&before, document, &mut errors);
         if self.proxy != before.proxy && self.proxy != OTHER {
-            let policy = match self.proxy == "yes" {
-                true => json!({
+            let policy = if self.proxy == "yes" {
+                json!({
                     "@class": format!("{JAVA_PACKAGE}RegexMatchingRegisteredServiceProxyPolicy"),
                     "useServiceId": true,
-                }),
-                false => {
-                    json!({ "@class": format!("{JAVA_PACKAGE}RefuseRegisteredServiceProxyPolicy") })
-                }
+                })
+            } else {
+                json!({ "@class": format!("{JAVA_PACKAGE}RefuseRegisteredServiceProxyPolicy") })
             };
             document.insert("proxyPolicy".to_owned(), policy);
         }
@@ -501,9 +503,10 @@ impl ServiceFields {
         }
         policy.insert("@class".to_owned(), json!(format!("{JAVA_PACKAGE}{class}")));
         if self.release == "chosen" {
-            let names = match is_official(self) {
-                true => build_uri_name_mapping(&self.attributes),
-                false => json!(["java.util.ArrayList", self.attributes]),
+            let names = if is_official(self) {
+                build_uri_name_mapping(&self.attributes)
+            } else {
+                json!(["java.util.ArrayList", self.attributes])
             };
             policy.insert("allowedAttributes".to_owned(), names);
         }

@@ -34,9 +34,10 @@ impl OidcFields {
             .has_clients()
             .then(|| Self {
                 preset: String::new(),
-                client_type: match document["tokenEndpointAuthenticationMethod"] == "none" {
-                    true => "device".to_owned(),
-                    false => "server".to_owned(),
+                client_type: if document["tokenEndpointAuthenticationMethod"] == "none" {
+                    "device".to_owned()
+                } else {
+                    "server".to_owned()
                 },
             })
     }
@@ -141,12 +142,13 @@ pub(super) fn page_context(
         let text = preset.render_settings(client, addresses)?;
         Some(context! { title => preset.title, place => preset.settings_location, text })
     });
-    let scopes = client
-        .as_ref()
-        .map(|client| match client.scopes.is_empty() {
-            true => DEFAULT_SCOPES.join(" "),
-            false => client.scopes.join(" "),
-        });
+    let scopes = client.as_ref().map(|client| {
+        if client.scopes.is_empty() {
+            DEFAULT_SCOPES.join(" ")
+        } else {
+            client.scopes.join(" ")
+        }
+    });
     context! {
         choices => CLIENT_PRESETS.iter().map(|preset| {
             context! { name => preset.name, title => preset.title }

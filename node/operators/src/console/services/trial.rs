@@ -140,9 +140,10 @@ impl TrialForm {
                 now,
             )));
         }
-        let address = match url.contains("://") {
-            true => url.to_owned(),
-            false => format!("https://{url}"),
+        let address = if url.contains("://") {
+            url.to_owned()
+        } else {
+            format!("https://{url}")
         };
         let parsed = match ServiceUrl::parse(&address) {
             Ok(parsed) => parsed,

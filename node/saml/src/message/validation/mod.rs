@@ -212,9 +212,10 @@ impl ResponseExpectations<'_> {
     }
 
     fn check_issuer(&self, parent: &Element) -> Result<(), ResponseValidationError> {
-        match parent.required_child(ASSERTION, "Issuer")?.text()? == self.issuer {
-            true => Ok(()),
-            false => Err(ResponseValidationError::WrongIssuer),
+        if parent.required_child(ASSERTION, "Issuer")?.text()? == self.issuer {
+            Ok(())
+        } else {
+            Err(ResponseValidationError::WrongIssuer)
         }
     }
 

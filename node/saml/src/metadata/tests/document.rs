@@ -153,11 +153,12 @@ fn accepts_signatures_with_and_without_comments() {
             .unwrap();
         let commented = [b"<!-- </a> -->", text.get(comment..).unwrap()].concat();
         let commented = [text.get(..comment).unwrap(), &commented].concat();
-        let expected = match text.starts_with(b"<?xml version='1.0' encoding='ISO") {
-            true => Err(MetadataError::Signature(
+        let expected = if text.starts_with(b"<?xml version='1.0' encoding='ISO") {
+            Err(MetadataError::Signature(
                 signature::XmlSignatureError::DigestMismatch,
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         };
         assert_eq!(
             parse_metadata(&commented, &trust, |_| true).map(|_| ()),

@@ -58,9 +58,10 @@ pub(super) fn read_auth_method(
                     tokenEndpointAuthenticationMethod to none";
         fields.warn_at(CLIENT_SECRET, message);
     }
-    match secrets.is_empty() {
-        true => (ClientAuthMethod::Public, None),
-        false => (ClientAuthMethod::Secret(secrets), None),
+    if secrets.is_empty() {
+        (ClientAuthMethod::Public, None)
+    } else {
+        (ClientAuthMethod::Secret(secrets), None)
     }
 }
 

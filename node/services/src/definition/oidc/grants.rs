@@ -31,13 +31,14 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, is_public: bool) -> Vec<All
             .iter()
             .find(|(supported, _)| supported == name)
     };
-    let mut grants: Vec<AllowedGrant> = match grant_names.is_empty() {
-        true => DEFAULT_GRANTS.to_vec(),
-        false => grant_names
+    let mut grants: Vec<AllowedGrant> = if grant_names.is_empty() {
+        DEFAULT_GRANTS.to_vec()
+    } else {
+        grant_names
             .iter()
             .filter_map(find)
             .map(|(_, grant)| *grant)
-            .collect(),
+            .collect()
     };
     let unsupported: Vec<&String> = grant_names
         .iter()

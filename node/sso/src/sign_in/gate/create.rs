@@ -119,12 +119,13 @@ pub(in crate::sign_in) async fn recheck_account(
     is_step_up: bool,
 ) -> Result<(), Denial> {
     let check = check_account(context, user, handler);
-    let result = match is_step_up {
-        true => match timeout(OPTIONAL_CHECK_TIMEOUT, check).await {
+    let result = if is_step_up {
+        match timeout(OPTIONAL_CHECK_TIMEOUT, check).await {
             Ok(Err(Denial::SourceDown)) | Err(_) => Ok(None),
             Ok(checked) => checked,
-        },
-        false => check.await,
+        }
+    } else {
+        check.await
     };
     result
         .and_then(|account| {

@@ -224,9 +224,10 @@ pub(super) async fn check_first_ticket(
     apply_verdict(context, &mut user, call).await?;
     let login = &user.login;
     let is_required = login.is_mfa_required_by_hook(call.service.map(|service| service.id));
-    match is_required && !context.missing_factors(call.service, &user).is_empty() {
-        true => Err(HookStop::FactorRequired),
-        false => Ok(()),
+    if is_required && !context.missing_factors(call.service, &user).is_empty() {
+        Err(HookStop::FactorRequired)
+    } else {
+        Ok(())
     }
 }
 

@@ -63,12 +63,11 @@ pub(super) fn expire_factors(
     );
     let passkey_expired = all_have_gate && login.has_current_passkey();
     let factor_expired = login.has_factor_or_waiver()
-        && match all_have_gate {
-            true => is_expired(factor_time(session)),
-            false => {
-                is_expired(session.created)
-                    && tickets.all_support_format(tokens::HARDWARE_TOKENS_FEATURE)
-            }
+        && if all_have_gate {
+            is_expired(factor_time(session))
+        } else {
+            is_expired(session.created)
+                && tickets.all_support_format(tokens::HARDWARE_TOKENS_FEATURE)
         };
     if factor_expired {
         session.to_mut().tgt.principal.login.clear_factor();
@@ -135,9 +134,10 @@ impl RequestContext<'_> {
         let is_waived = required.contains(&Factor::Duo)
             && service.is_some_and(|service| principal.login.has_duo_waiver(service.id))
             && self.duo_fails_open(service);
-        match is_waived || is_satisfied(principal, &required, policy) {
-            true => Vec::new(),
-            false => required,
+        if is_waived || is_satisfied(principal, &required, policy) {
+            Vec::new()
+        } else {
+            required
         }
     }
 

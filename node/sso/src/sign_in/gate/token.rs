@@ -91,9 +91,10 @@ impl ActiveClient {
                 }
             }));
         }
-        match self.service.allows_request(&context.access_request()) {
-            true => Ok(()),
-            false => Err(Denial::ServiceClosed),
+        if self.service.allows_request(&context.access_request()) {
+            Ok(())
+        } else {
+            Err(Denial::ServiceClosed)
         }
     }
 
@@ -430,9 +431,10 @@ impl<'a> TokenUse<'a> {
             .find_grant(token.grant, self.context.retry())
             .await?
             .ok_or(Denial::GrantEnded)?;
-        let next = match self.client.settings.rotates_refresh_tokens {
-            true => tickets.refresh(token.grant, number).await?,
-            false => RefreshOutcome::Next(number),
+        let next = if self.client.settings.rotates_refresh_tokens {
+            tickets.refresh(token.grant, number).await?
+        } else {
+            RefreshOutcome::Next(number)
         };
         let number = match next {
             RefreshOutcome::Next(number) => number,
@@ -607,15 +609,16 @@ pub fn authorize_client_token(
         issued_at,
         is_session_outdated: false,
     });
-    let result = match tickets.is_grant_revoked(token.grant.key)
+    let result = if tickets.is_grant_revoked(token.grant.key)
         || token
             .expires_at
             .is_none_or(|expiry| expiry <= tickets.now())
     {
-        true => Err(Denial::GrantEnded),
-        false => client
+        Err(Denial::GrantEnded)
+    } else {
+        client
             .check_generation(context, origin)
-            .and_then(|()| check_client(context, client, origin, token.scopes)),
+            .and_then(|()| check_client(context, client, origin, token.scopes))
     };
     TokenUse::new(context, client).audit(AuditAction::TokenRefused, result)
 }

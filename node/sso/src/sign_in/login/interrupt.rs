@@ -413,9 +413,10 @@ impl RequestContext<'_> {
         }
         let own_session =
             session.filter(|session| session.tgt.principal.is_same_account(&principal));
-        let earlier = match suspended.is_step_up {
-            true => Some(own_session?.to_previous()),
-            false => None,
+        let earlier = if suspended.is_step_up {
+            Some(own_session?.to_previous())
+        } else {
+            None
         };
         let options = LoginOptions {
             remember_me: suspended.remember_me,

@@ -208,9 +208,10 @@ impl RequestContext<'_> {
     /// Handles a form whose attempt is gone. It may have been submitted twice, or the user has
     /// logged in from another window.
     pub(super) async fn handle_missing_attempt(&self, request: &LoginRequest) -> Response {
-        let failure = match self.headers.contains_key(http::header::COOKIE) {
-            true => LoginFailure::Expired,
-            false => LoginFailure::Cookies,
+        let failure = if self.headers.contains_key(http::header::COOKIE) {
+            LoginFailure::Expired
+        } else {
+            LoginFailure::Cookies
         };
         let reused = self.reuse_concurrent_session(request, "").await;
         reused.unwrap_or_else(|| self.render_login_form(request, Some(failure), ""))

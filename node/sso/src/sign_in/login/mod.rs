@@ -291,14 +291,15 @@ impl RequestContext<'_> {
                         )
                         .is_empty() =>
             {
-                match request.gateway {
-                    true => target
+                if request.gateway {
+                    target
                         .responder
-                        .send_without_ticket(self, NoTicketReason::InteractionRequired),
-                    false => match Box::pin(self.step_up_at_idp(request, session)).await {
+                        .send_without_ticket(self, NoTicketReason::InteractionRequired)
+                } else {
+                    match Box::pin(self.step_up_at_idp(request, session)).await {
                         Some(redirect) => redirect,
                         None => self.step_up(request, session).await,
-                    },
+                    }
                 }
             }
             Some(target) => {

@@ -424,11 +424,12 @@ impl RequestContext<'_> {
             .await
             .map_err(PasskeyDenial::unavailable)?;
         let has_same_owner = new.owner.is_empty() || new.owner == old.owner;
-        match new.enrollment_code.is_some() || has_same_owner && new.is_protected() {
-            true => Err(PasskeyDenial::unknown(
+        if new.enrollment_code.is_some() || has_same_owner && new.is_protected() {
+            Err(PasskeyDenial::unknown(
                 "its owner has other factors under a new name",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 

@@ -228,11 +228,12 @@ fn require_quorum(
     names: &VoterSet,
     is_present: impl Fn(&NodeName) -> bool,
 ) -> Result<(), VoterChangeBlocked> {
-    match names.has_majority(&is_present) {
-        true => Ok(()),
-        false => Err(VoterChangeBlocked::NoQuorum(
+    if names.has_majority(&is_present) {
+        Ok(())
+    } else {
+        Err(VoterChangeBlocked::NoQuorum(
             names.select(|name| !is_present(name)),
-        )),
+        ))
     }
 }
 

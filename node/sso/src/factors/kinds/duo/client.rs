@@ -172,9 +172,10 @@ impl DuoApi<'_> {
             .outbound
             .download(request, HeaderMap::new(), Some(RESPONSE_TIMEOUTS));
         let response = response.await?;
-        match response.status.is_server_error() {
-            true => Err(DuoError::Down(format!("Duo answers {}", response.status))),
-            false => Ok(response.body),
+        if response.status.is_server_error() {
+            Err(DuoError::Down(format!("Duo answers {}", response.status)))
+        } else {
+            Ok(response.body)
         }
     }
 

@@ -241,9 +241,10 @@ impl FactorKind for WebauthnFactor {
 const MAX_RECORD_BYTES: usize = 14 << 10;
 
 fn purpose(seed: &ChallengeSeed) -> CredentialUse {
-    match seed.is_passkey {
-        true => CredentialUse::Passkey,
-        false => CredentialUse::SecondFactor,
+    if seed.is_passkey {
+        CredentialUse::Passkey
+    } else {
+        CredentialUse::SecondFactor
     }
 }
 

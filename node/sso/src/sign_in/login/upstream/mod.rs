@@ -183,17 +183,19 @@ impl RequestContext<'_> {
     }
 
     fn send_browser(&self, message: BrowserMessage, title: &str) -> Response {
-        match message.form.is_empty() {
-            true => self.redirect(&message.url),
-            false => self.auto_post_page(&message.url, title, message.form),
+        if message.form.is_empty() {
+            self.redirect(&message.url)
+        } else {
+            self.auto_post_page(&message.url, title, message.form)
         }
     }
 
     /// Returns whether the request has the cookie that is needed to process this message.
     fn has_required_cookie(&self, message: &CallbackMessage<'_>) -> bool {
-        let name = match message.has_any(&[LOGOUT_PARAMETER]) {
-            true => castor_web::cookies::LOGOUT_CHAIN,
-            false => super::attempt::ATTEMPT_COOKIE,
+        let name = if message.has_any(&[LOGOUT_PARAMETER]) {
+            castor_web::cookies::LOGOUT_CHAIN
+        } else {
+            super::attempt::ATTEMPT_COOKIE
         };
         castor_web::cookies::values(self.headers, name)
             .next()
