@@ -17,8 +17,8 @@ use axum::routing::{Route, get};
 use tower::layer::layer_fn;
 use tower::{Service as _, ServiceExt as _, service_fn};
 
-use castor_ops::server::Peer;
-use castor_ops::server::{RequestMetrics, observe};
+use castor_server::Peer;
+use castor_server::{RequestMetrics, observe};
 use castor_sso::sign_in::request::{PathRewritten, not_found, request_middleware};
 use castor_sso::sign_in::{Sso, assets, login};
 use castor_web::paths::{ASSETS, LOGIN, canonicalize};

@@ -1,7 +1,7 @@
 //! The result of a validation, independent of its format.
 
+use castor_audit::RefusalReason;
 use castor_cluster::tickets::TicketRejection;
-use castor_ops::audit::RefusalReason;
 
 /// The error codes of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use std::time::Duration;
 use castor_proto::ticket::TicketId;
 use http::StatusCode;
 
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{ClaimRequest, TicketError};
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
-use castor_ops::outbound::{CallError, CallPurpose, CallTarget, NetworkScope, OutboundRequest};
+use castor_outbound::{CallError, CallPurpose, CallTarget, NetworkScope, OutboundRequest};
 use castor_services::RegisteredService;
 use castor_services::service_url::{ServiceUrl, ServiceUrlError};
 use castor_sso::gate::{self, Authorized, ConsumedTicket};

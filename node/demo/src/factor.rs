@@ -113,12 +113,12 @@ mod tests {
     use super::super::web_ca::WebCa;
     use super::*;
     use castor_config::ListenAddress;
-    use castor_ops::server::{self, ListenerLimits, ListenerOptions, ServerMetrics};
+    use castor_server::{ListenerLimits, ListenerOptions, ServerMetrics};
 
     const SECRET: &str = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP";
 
     /// Starts a mock server that accepts the enrollment and then fails to issue a ticket.
-    fn start_mock() -> (server::RunningListener, String) {
+    fn start_mock() -> (castor_server::RunningListener, String) {
         let registered = Arc::new(AtomicBool::new(false));
         let handler = async move |body: String| {
             if body.contains("&code=") || body.starts_with("code=") {
@@ -133,7 +133,8 @@ mod tests {
             (StatusCode::OK, page)
         };
         let page = get(async || "<input name=\"password\">").post(handler);
-        let listener = server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
+        let listener =
+            castor_server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
         let ListenAddress::Tcp(address) = listener.listen().clone() else {
             panic!("TCP")
         };
@@ -153,7 +154,7 @@ mod tests {
             extra_time: None,
             metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),
         };
-        let running = server::run(listener, Router::new().route("/login", page), options);
+        let running = castor_server::run(listener, Router::new().route("/login", page), options);
         (running, format!("http://{address}"))
     }
 

@@ -41,7 +41,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use castor_commands::demo::DemoArgs;
 use castor_commands::{CommandError, CommandResult};
 
-use castor_ops::server::RunningListener;
+use castor_server::RunningListener;
 use castor_util::clock::{self, Clock, Rng};
 use castor_util::formatting::pluralize;
 use castor_web::paths::SAML_METADATA;

@@ -126,7 +126,7 @@ mod tests {
             .load_or_issue("front", &["localhost", "127.0.0.1"])
             .unwrap();
         let now = Clock::system().wall_ms();
-        castor_ops::server::tls::load(&identity.certificate, &identity.key, now).unwrap();
+        castor_server::tls::load(&identity.certificate, &identity.key, now).unwrap();
         let der = CertificateDer::from_pem_file(&identity.certificate).unwrap();
         let root = CertificateDer::from_pem_file(&ca.certificate).unwrap();
         let mut roots = rustls::RootCertStore::empty();

@@ -17,7 +17,7 @@ use crate::keys::public_jwks;
 use crate::request::PendingAuthorization;
 use crate::request::redirect_to_login;
 use crate::request::send_response;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::oidc::{AllowedGrant, ClientAuthMethod};
 use castor_sso::sign_in::OIDC_FEATURE;

@@ -14,7 +14,7 @@ use crate::client_credentials::ClientToken;
 use crate::issuer::OidcIssuer;
 use crate::keys::{find_signing_key, public_jwks};
 use crate::sealed::{AccessToken, unseal};
-use castor_ops::audit::{AuditAction, RefusalDetails};
+use castor_audit::{AuditAction, RefusalDetails};
 use castor_sso::gate::{
     self, ActiveClient, AuthorizedClient, AuthorizedGrant, Denial, PresentedToken,
 };

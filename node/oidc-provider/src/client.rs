@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::issuer::OidcIssuer;
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{AcceptorSet, MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::oidc::{ClientAuthMethod, OidcClientSettings};
 use castor_sso::gate::ActiveClient;

@@ -23,7 +23,7 @@ use crate::sealed::unseal;
 use crate::token::derive_sid;
 use castor_cluster::tickets::{SessionLookup, original_session};
 use castor_config::Config;
-use castor_ops::outbound::{NetworkScope, PostBody};
+use castor_outbound::{NetworkScope, PostBody};
 use castor_services::RegisteredService;
 use castor_services::definition::LogoutType;
 use castor_services::oidc::claim_mapping;

@@ -25,7 +25,7 @@ use crate::disclosure::{describe_release, needs_consent};
 use crate::individual_claims::IndividualClaims;
 use crate::issuer::OidcIssuer;
 use crate::sealed::seal;
-use castor_ops::audit::RefusalReason;
+use castor_audit::RefusalReason;
 use castor_services::RegisteredService;
 use castor_services::authn_context::{AuthnContext, without_passkeys};
 use castor_services::factors::Factor;

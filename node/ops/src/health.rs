@@ -19,8 +19,8 @@ use super::degraded::DegradedState;
 use super::drain::DrainController;
 use super::metrics::Metrics;
 use super::replica;
-use crate::server::Peer;
 use castor_config::LiveConfig;
+use castor_server::Peer;
 
 /// The state that the health endpoints read.
 #[derive(Clone, Debug)]
@@ -278,9 +278,9 @@ mod tests {
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::server::PeerAddress;
     use crate::testing::{self, TestReplica};
     use castor_config::Config;
+    use castor_server::PeerAddress;
 
     struct Fixture {
         router: Router,

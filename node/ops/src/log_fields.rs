@@ -8,6 +8,7 @@
 use std::fmt::{self, Debug};
 
 use castor_proto::text::all_bytes;
+use castor_util::formatting::needs_json_escape;
 use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::span::Record;
@@ -80,7 +81,7 @@ impl Visit for JsonVisitor<'_> {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        if !all_bytes(value, |byte| !needs_escape(byte)) {
+        if !all_bytes(value, |byte| !needs_json_escape(byte)) {
             return self.record_json(field, value);
         }
         let out = self.write_key(field);
@@ -104,11 +105,6 @@ impl Visit for JsonVisitor<'_> {
     fn record_f64(&mut self, field: &Field, value: f64) {
         self.record_json(field, value);
     }
-}
-
-/// Returns whether a byte must be escaped in a JSON string.
-pub(crate) fn needs_escape(byte: u8) -> bool {
-    (byte < b' ') | (byte == b'"') | (byte == b'\\')
 }
 
 #[cfg(test)]

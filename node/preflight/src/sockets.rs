@@ -6,8 +6,8 @@ use std::path::Path;
 use rustix::fs::Access;
 
 use super::problem::{StartupProblem, is_transient};
+use castor_audit::AuditError;
 use castor_config::{Config, ListenAddress};
-use castor_ops::audit::{self, AuditError};
 
 /// Checks the Unix socket listeners and the syslog socket.
 ///
@@ -37,7 +37,7 @@ pub(super) fn check(config: &Config) -> Result<(), StartupProblem> {
             })?;
         }
     }
-    audit::check(&config.audit).map_err(|error| {
+    castor_audit::check(&config.audit).map_err(|error| {
         let transient = match &error {
             AuditError::Open { error, .. } => is_transient(error),
             AuditError::Thread(_) | AuditError::Metrics(_) => true,

@@ -21,7 +21,7 @@ use crate::request::PendingAuthnRequest;
 use crate::response::SamlResponder;
 use crate::single_sign_on::malformed;
 use crate::sp::SamlSp;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_util::formatting::pluralize;

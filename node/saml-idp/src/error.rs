@@ -13,8 +13,8 @@ use jiff::Timestamp;
 use crate::SamlIdp;
 use crate::display::select_translation;
 use crate::sp::SamlSp;
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::SessionLookup;
-use castor_ops::audit::{self, AuditAction, RefusalDetails, RefusalReason};
 use castor_services::attribute_names;
 use castor_services::authn_context::AuthnContext;
 use castor_sso::gate;
@@ -120,7 +120,7 @@ fn build_page(
         help_email: support.map(|support| support.email.clone()),
         help_url: help.map(str::to_owned),
         factor_url: config.web.help.factor.as_ref().map(|link| link.0.clone()),
-        reference: audit::reference(&context.client.request_id),
+        reference: castor_audit::reference(&context.client.request_id),
     }
 }
 

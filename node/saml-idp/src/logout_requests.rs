@@ -16,7 +16,7 @@ use crate::name_id::session_index;
 use crate::sp::SamlSp;
 use castor_cluster::tickets::original_session;
 use castor_config::Config;
-use castor_ops::outbound::{CallTarget, NetworkScope, PostBody};
+use castor_outbound::{CallTarget, NetworkScope, PostBody};
 use castor_services::RegisteredService;
 use castor_sso::slo::{
     LogoutChannel, LogoutMessage, LogoutMessageBuilder, LogoutVisit, NoLogoutMessage,

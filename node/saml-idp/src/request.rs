@@ -19,7 +19,7 @@ use crate::checks::audit_malformed;
 use crate::keys::NoSigningKeyError;
 use crate::response::SamlResponder;
 use crate::sp::SamlSp;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::authn_context::PASSWORD_PROTECTED;
 use castor_services::user_view::UserView;
 use castor_sso::consents::ConsentRequest;

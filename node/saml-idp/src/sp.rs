@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_metadata::SpLookupError;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 
 use crate::SamlIdp;
 use castor_sso::sign_in::request::RequestContext;

@@ -17,7 +17,7 @@ use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, ReloadableList};
 use castor_config::{AttributeSource, AuthnConfig, DirectoryConfig};
-use castor_ops::outbound::OutboundClient;
+use castor_outbound::OutboundClient;
 use castor_preflight::NodeInputs;
 use castor_upstream::rest::RestAuthenticator;
 

@@ -2,8 +2,8 @@
 
 use super::AppError;
 use castor_config::{ListenAddress, OpsConfig};
-use castor_ops::server::{self, Listener};
 use castor_preflight as preflight;
+use castor_server::Listener;
 
 /// Binds the socket if `ops.help_desk_group` is set.
 ///
@@ -16,6 +16,6 @@ pub(super) fn bind(ops: &OpsConfig) -> Result<Option<Listener>, AppError> {
         return Ok(None);
     };
     let socket = ListenAddress::Unix(ops.help_desk_socket.clone());
-    let bound = server::bind(&socket, Some(group));
+    let bound = castor_server::bind(&socket, Some(group));
     bound.map(Some).map_err(AppError::from_bind_error)
 }

@@ -21,10 +21,10 @@ use castor_api::missing::{
     ClusterMissingEntries, DEFINITIONS, MissingEntries, NodeMissingEntries, USERS,
 };
 use castor_api::status::node_sort_key;
+use castor_audit::AuditAction;
 use castor_authn::file::FileAuthenticator;
 use castor_cluster::peer_query::PeerQueries;
 use castor_operators::admin::{Actor, Admin, AdminAccess, authorize};
-use castor_ops::audit::AuditAction;
 use castor_ops::degraded::DegradedState;
 use castor_services::backup::BACKUP_FOLDER;
 use castor_services::file::ServiceFolder;

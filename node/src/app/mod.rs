@@ -29,20 +29,19 @@ use castor_proto::version::CURRENT;
 use castor_replication::driver::ReplicationHandle;
 use tokio::task::JoinHandle;
 
+use castor_audit::Audit;
 use castor_cluster::documents::LocalDocuments;
 use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::snapshot::SessionSnapshots;
 use castor_config::{Config, HttpConfig, ListenAddress, LiveConfig};
-use castor_ops::audit::Audit;
 use castor_ops::capacity::{MemoryBudget, PeakRecorder};
 use castor_ops::health::Health;
 use castor_ops::lifecycle::{self, ReloadTriggers, Signals, StopReason};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
-use castor_ops::server::{
-    self, AdmissionControl, Listener, ListenerLimits, ListenerOptions, RunningListener,
-    ServerMetrics,
+use castor_server::{
+    AdmissionControl, Listener, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics,
 };
 use castor_sso::mail;
 use castor_sso::sign_in::Sso;
@@ -83,7 +82,7 @@ impl AppError {
         Self::Failed(message.into())
     }
 
-    fn from_bind_error(error: server::BindError) -> Self {
+    fn from_bind_error(error: castor_server::BindError) -> Self {
         if error.is_permanent() {
             Self::Configuration(vec![error.to_string()])
         } else {
@@ -198,11 +197,11 @@ impl App {
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
-            http: server::run(http, routers.http, public),
-            ops: server::run(ops, routers.ops, options("ops", ops_limits, None)),
-            admin: server::run(admin, routers.admin, options("admin", ops_limits, None)),
+            http: castor_server::run(http, routers.http, public),
+            ops: castor_server::run(ops, routers.ops, options("ops", ops_limits, None)),
+            admin: castor_server::run(admin, routers.admin, options("admin", ops_limits, None)),
             help_desk: help_desk.map(|socket| {
-                server::run(
+                castor_server::run(
                     socket,
                     routers.help_desk,
                     options("help_desk", ops_limits, None),
@@ -383,7 +382,7 @@ fn bind_all(inputs: &NodeInputs) -> Result<[Listener; 3], AppError> {
     let config = &inputs.loaded.config;
     let admin = ListenAddress::Unix(config.ops.admin_socket.clone());
     let bind = |listen: &ListenAddress, group| {
-        server::bind(listen, group).map_err(AppError::from_bind_error)
+        castor_server::bind(listen, group).map_err(AppError::from_bind_error)
     };
     Ok([
         bind(&config.http.listen, None)?,
@@ -402,7 +401,8 @@ fn with_memory_budget(options: ListenerOptions, config: &Config) -> ListenerOpti
     );
     ListenerOptions {
         admission: Some(Arc::new(AdmissionControl::new(
-            &budget,
+            budget.connections,
+            budget.body_bytes,
             config.http.max_body.0,
         ))),
         ..options

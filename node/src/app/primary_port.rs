@@ -13,7 +13,7 @@ use castor_config::{Config, ListenAddress};
 use castor_ops::degraded::DegradedState;
 use castor_ops::health::Health;
 use castor_ops::metrics::Metrics;
-use castor_ops::server::{self, ListenerOptions, RunningListener};
+use castor_server::{ListenerOptions, RunningListener};
 
 const POLL_WHILE_CLOSED: Duration = Duration::from_millis(50);
 const POLL_WHILE_OPEN: Duration = Duration::from_millis(250);
@@ -107,7 +107,7 @@ impl PrimaryPort {
     /// Binds the port. A failure is reported and retried, because the node still serves on
     /// `http.listen`.
     fn open(&self, has_failed: &mut bool) -> Option<RunningListener> {
-        let bound = server::bind(&self.listen, None);
+        let bound = castor_server::bind(&self.listen, None);
         let problem = bound.as_ref().err().map(ToString::to_string);
         if let Some(problem) = problem.as_ref().filter(|_| !*has_failed) {
             tracing::error!(problem, "cannot open the primary port");
@@ -116,7 +116,7 @@ impl PrimaryPort {
         self.degraded.set(STATUS_KEY, problem);
         let listener = bound.ok()?.into_primary();
         tracing::info!(listen = %self.listen, "primary port open");
-        Some(server::run(
+        Some(castor_server::run(
             listener,
             self.router.clone(),
             self.options.clone(),

@@ -12,10 +12,10 @@ use super::documents::load_definitions;
 use super::replica::tuning;
 use castor_config::LoadedConfig;
 use castor_ops::metrics::Metrics;
-use castor_ops::outbound::OutboundTrust;
 use castor_ops::reload::Reloader;
-use castor_ops::server::tls::TlsIdentity;
+use castor_outbound::OutboundTrust;
 use castor_preflight::{self as preflight, NodeInputs};
+use castor_server::tls::TlsIdentity;
 
 /// Builds the reloader. The configuration is reloaded first, because the rest depends on it.
 pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Reloader {

@@ -11,6 +11,7 @@ use castor_replication::driver::Readiness;
 use super::AppError;
 use super::components::NodeComponents;
 use crate::routes;
+use castor_audit::Audit;
 use castor_authn::{AuthenticatorChain, Throttle};
 use castor_config::{Config, ListenAddress, LiveConfig};
 use castor_operators::account::AccountSite;
@@ -19,12 +20,11 @@ use castor_operators::admin::{
     self, Admin, AdminAccess, DemoFillConfig, SamlPreviewFn, SamlReportFn,
 };
 use castor_operators::console::Console;
-use castor_ops::audit::{self, Audit};
 use castor_ops::health::{self, Health};
 use castor_ops::metrics::Metrics;
-use castor_ops::server::RequestMetrics;
 use castor_preflight::NodeInputs;
 use castor_preflight::problem::is_transient;
+use castor_server::RequestMetrics;
 use castor_services::ServiceRegistry;
 use castor_sso::factors::MfaManager;
 use castor_sso::gate::HookMetrics;
@@ -295,16 +295,17 @@ pub fn open_audit(
         ListenAddress::Tcp(address) => Some(address.ip()),
         ListenAddress::Unix(_) => None,
     };
-    let address = audit::AuditOrigin {
+    let address = castor_audit::AuditOrigin {
         node: inputs.node.to_string(),
         server,
     };
     let config = &inputs.loaded.config;
     let file = config.node.state_folder.join("audit-waiting");
     let (clock, registry) = (clock.clone(), metrics.registry());
-    let started = audit::start_with_spool(&config.audit, Some(file), address, clock, registry);
+    let started =
+        castor_audit::start_with_spool(&config.audit, Some(file), address, clock, registry);
     started.map_err(|error| match &error {
-        audit::AuditError::Open { error: cause, .. } if !is_transient(cause) => {
+        castor_audit::AuditError::Open { error: cause, .. } if !is_transient(cause) => {
             AppError::Configuration(vec![error.to_string()])
         }
         _ => AppError::failed(error.to_string()),

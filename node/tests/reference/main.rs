@@ -1,6 +1,6 @@
 //! Compares the reference pages with the source: a page lists everything that the program has, and nothing else.
 //!
-//! These tests only read text. The program itself writes the pages about configuration and commands. `proto/tests/tidy`
+//! These tests only read text. The program itself writes the pages about configuration and commands. `node/tidy`
 //! generates the other lists and checks links, and the tests of `castor-loadtest` generate the tables of its options.
 
 #![allow(

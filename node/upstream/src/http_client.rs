@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use castor_config::upstream::is_secure_url;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
     OutboundRequest, OutboundResponse, PostBody,
 };

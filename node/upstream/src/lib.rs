@@ -37,7 +37,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use castor_api::upstream::{UpstreamState, UpstreamTrial};
 use castor_config::{AuthnConfig, Config};
-use castor_ops::outbound::OutboundClient;
+use castor_outbound::OutboundClient;
 use jiff::Timestamp;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 use tokio::task::JoinSet;

@@ -11,7 +11,7 @@ use castor_authn::{
     AccountDetails, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome, PasswordCredential,
 };
 use castor_config::REST_HANDLER;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallError, CallPurpose, CallTarget, NetworkScope, OutboundClient, OutboundRequest,
     OutboundResponse, PostBody,
 };

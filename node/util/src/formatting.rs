@@ -12,6 +12,12 @@ pub fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Returns whether a byte must be escaped in a JSON string.
+#[inline]
+pub fn needs_json_escape(byte: u8) -> bool {
+    (byte < b' ') | (byte == b'"') | (byte == b'\\')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,13 +15,13 @@ use castor_node::app::components::BaseComponents;
 use castor_node::app::replica;
 use castor_node::app::routers::{close_when_draining, open_audit};
 use castor_ops::metrics::Metrics;
-use castor_ops::server::{self, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
 use castor_preflight::problem;
 use castor_preflight::{self, NodeInputs};
 use castor_replication::driver::environment::NetworkEnvironment;
 use castor_replication::driver::{
     Clock, LinkMetrics, MemberInfo, Network, ReplicationHandle, assemble,
 };
+use castor_server::{ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
 use castor_util::clock::{Clock as WallClock, Rng};
 
 use crate::clock::START_WALL_MS;
@@ -106,7 +106,7 @@ impl TurmoilNode {
         Ok(Self {
             handle,
             network,
-            _http: server::run(listener, routers.http, options),
+            _http: castor_server::run(listener, routers.http, options),
         })
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 
-use castor_ops::server::{AcceptFuture, Listener, SimulatedListener, SimulatedStream};
+use castor_server::{AcceptFuture, Listener, SimulatedListener, SimulatedStream};
 use turmoil::net::TcpListener;
 
 /// Opens a port of the simulated host that calls this.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::outcome::{AuthenticationFacts, ValidationSuccess};
-use castor_ops::audit::RefusalReason;
+use castor_audit::RefusalReason;
 use proptest::prelude::*;
 
 fn attribute(name: &str, values: &[&str]) -> (String, Vec<String>) {

@@ -8,8 +8,8 @@ use castor_proto::ticket::{TicketId, TicketKind};
 use http::StatusCode;
 
 use super::{RestError, TEXT, log_in, read_form, respond};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::SessionLookup;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate::{self, Denial, SsoSession, TicketDestination};
 use castor_sso::sign_in::logout::LogoutInitiator;

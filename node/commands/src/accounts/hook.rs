@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use castor_config::Config;
-use castor_ops::outbound::OutboundClient;
+use castor_outbound::OutboundClient;
 use castor_services::RegisteredService;
 use castor_upstream::hook::{self, HookEvent, HookRequest, HookVerdict};
 use castor_user::{HookScope, User};

@@ -31,7 +31,7 @@ use castor_authn::sql::SqlAuthenticator;
 use castor_authn::unicode::to_nfc_secret;
 use castor_authn::{Authenticator, ExpiryWarning, HandlerOutcome, PasswordCredential};
 use castor_config::{self as config, Config, LiveConfig};
-use castor_ops::outbound::{OutboundClient, OutboundMetrics, OutboundTrust, TrustError};
+use castor_outbound::{OutboundClient, OutboundMetrics, OutboundTrust, TrustError};
 use castor_services::dry_run::{DryRunResult, DryRunUser};
 use castor_services::service_url::ServiceUrl;
 use castor_upstream::rest::RestAuthenticator;

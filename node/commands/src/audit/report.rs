@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::super::table::format_table;
 use super::interval::format_time;
 use super::tally::{AuditTally, EventGap, NodeTally};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_util::formatting::pluralize;
 
 const MAX_GAPS_PER_NODE: usize = 5;

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::interval::ReportInterval;
 use super::lines::AuditLine;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 
 /// A cluster has at most 30 nodes, but their names change over the years.
 const MAX_NODES: usize = 64;

@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use crate::http::send;
 use castor_api::doctor::{DiagnosticSettings, ProbeResponse};
 use castor_ops::metrics::VERSION;
-use castor_ops::outbound::load_root_store;
+use castor_outbound::load_root_store;
 
 /// Covers a whole request, including the DNS lookup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

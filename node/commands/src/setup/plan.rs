@@ -13,7 +13,7 @@ use toml::{Table, Value};
 use super::secrets::{self, CertificateFiles};
 use castor_config::types::{Cidr, PublicUrl};
 use castor_config::value::SettingValue as _;
-use castor_ops::server::tls;
+use castor_server::tls;
 use castor_url::Url;
 
 /// The text that `castor setup plan` prints.

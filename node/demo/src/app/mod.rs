@@ -27,7 +27,7 @@ use serde::Deserialize;
 
 use super::http_client::DemoClient;
 use castor_config::ListenAddress;
-use castor_ops::server::{self, ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
+use castor_server::{ListenerLimits, ListenerOptions, RunningListener, ServerMetrics};
 use castor_util::clock::{Clock, Rng};
 use client::AppLoginError;
 use pages::AppPages;
@@ -161,7 +161,7 @@ pub(super) fn serve(ports: [u16; 4], setup: &AppSetup) -> anyhow::Result<Vec<Run
     let mut running = Vec::new();
     for ((identity, router), port) in routers.into_iter().zip(ports) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let listener = server::bind(&ListenAddress::Tcp(address), None)
+        let listener = castor_server::bind(&ListenAddress::Tcp(address), None)
             .with_context(|| format!("the application {}", identity.title))?;
         let options = ListenerOptions {
             name: identity.name,
@@ -175,7 +175,7 @@ pub(super) fn serve(ports: [u16; 4], setup: &AppSetup) -> anyhow::Result<Vec<Run
         };
         let router = router.merge(asset_routes(identity));
         let router = router.layer(axum::middleware::map_response(add_security_headers));
-        running.push(server::run(listener, router, options));
+        running.push(castor_server::run(listener, router, options));
     }
     Ok(running)
 }

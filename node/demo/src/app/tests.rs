@@ -9,7 +9,7 @@ use http::Method;
 use super::super::http_client::RequestTarget;
 use super::super::web_ca::WebCa;
 use super::*;
-use castor_ops::server::tls::{TlsAcceptor, load};
+use castor_server::tls::{TlsAcceptor, load};
 
 const TICKET: &str = "ST-1-secretsecret-tag1tag2";
 
@@ -81,11 +81,12 @@ pub(super) async fn start_fixture() -> Fixture {
     let router = oidc_tests::mock_provider(&shared_url)
         .route("/cas/p3/serviceValidate", get(validate))
         .route("/cas/idp/metadata", get(async move || metadata));
-    let listener = server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
+    let listener =
+        castor_server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
     let ListenAddress::Tcp(address) = listener.listen().clone() else {
         panic!("TCP")
     };
-    let mock = server::run(listener, router, options(Some(TlsAcceptor::new(&tls))));
+    let mock = castor_server::run(listener, router, options(Some(TlsAcceptor::new(&tls))));
     let public_url = format!("https://127.0.0.1:{}/cas", address.port());
     shared_url.set(public_url.clone()).unwrap();
     let setup = AppSetup {

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue, header};
 
 use crate::cache::{CacheValidators, MAX_VERBATIM_BYTES};
 use crate::feed::MetadataFeed;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
     OutboundRequest, OutboundResponse,
 };

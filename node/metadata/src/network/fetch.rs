@@ -11,7 +11,7 @@ use crate::attempts::{FetchOutcome, MetadataFetchError};
 use crate::cache::{CachedMetadata, DocumentContents};
 use crate::feed::{MetadataFeed, run_deprioritized};
 use castor_cluster::documents::{DocumentChange, Documents};
-use castor_ops::outbound::OutboundResponse;
+use castor_outbound::OutboundResponse;
 use castor_util::clock;
 
 /// The cache limit per MDQ server, which exceeds the size of any federation.

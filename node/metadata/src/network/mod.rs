@@ -21,7 +21,7 @@ use super::feed::MetadataFeed;
 use super::{Inner, MetadataResolver, ReloadLane, ResolvedSp, matching_definitions};
 use castor_cluster::documents::Documents;
 use castor_cluster::peer_query::PeerQueries;
-use castor_ops::outbound::OutboundClient;
+use castor_outbound::OutboundClient;
 use castor_services::ServiceRegistry;
 use castor_services::saml::{MetadataSource, SpSettings};
 use castor_util::boxed;

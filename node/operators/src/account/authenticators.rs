@@ -4,7 +4,7 @@ use axum::response::Response;
 
 use super::SignedInRequest;
 use super::requirements::is_removal_blocked;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 use castor_sso::mail::MfaEvent;
 

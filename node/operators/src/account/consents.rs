@@ -6,7 +6,7 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_sso::consents::{ServiceConsent, strip_notice_prefix};
 use castor_sso::gate;

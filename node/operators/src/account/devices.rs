@@ -4,7 +4,7 @@ use axum::response::Response;
 
 use super::SignedInRequest;
 use crate::admin::{MAX_SESSION_LIMIT, SessionFilter};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 
 pub(super) const FORGET_BROWSERS_PATH: &str = "/forget";

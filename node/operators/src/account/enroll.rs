@@ -11,8 +11,8 @@ use minijinja::{Value, context};
 use zeroize::Zeroizing;
 
 use super::{SignedInRequest, passkeys};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_factors::webauthn::WebauthnError;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{
     self, ChallengeSeed, EnrollmentError, FactorContext, FactorResponse,

@@ -36,7 +36,7 @@ use crate::site::render::{SiteRenderer, TemplateSources};
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::MAX_LOGIN_AGE_MS;

@@ -4,7 +4,7 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 use castor_sso::factors::kinds::key::signals;
 use castor_sso::mail::MfaEvent;

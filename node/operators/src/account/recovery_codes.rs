@@ -5,7 +5,7 @@ use castor_factors::recovery::RecoveryCode;
 use minijinja::context;
 
 use super::SignedInRequest;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 use castor_sso::mail::MfaEvent;
 

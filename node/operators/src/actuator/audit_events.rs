@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Actuator;
 use super::input::{ParsedQuery, bad_request, non_empty};
 use crate::admin::Actor;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_user::UserKey;
 
 /// Selects events; an event must match every given field.

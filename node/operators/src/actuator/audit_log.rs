@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::Actuator;
 use super::input::{JsonOrForm, bad_request, non_empty};
 use crate::admin::Actor;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_services::pattern::{MatchMode, Pattern, UndecidableMatchError};
 
 /// The node keeps no older events.

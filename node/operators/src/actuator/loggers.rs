@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::Actuator;
 use super::input::{JsonOrForm, bad_request};
 use crate::admin::{Actor, error_response};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_ops::levels::{LEVELS, TargetLevel, is_target, parse_level};
 use castor_ops::logging::Logging;
 

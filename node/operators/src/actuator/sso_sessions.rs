@@ -20,7 +20,7 @@ use crate::admin::{
     Actor, MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, TerminationResult,
     error_response, termination_error, ticket_handle,
 };
-use castor_ops::audit::mask_tickets;
+use castor_audit::mask_tickets;
 use castor_services::upstream;
 use castor_util::clock;
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::Actuator;
 use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
 use crate::admin::{Actor, error_response, find_by_handle, ticket_handle};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_util::clock;
 
 /// Selects tickets.

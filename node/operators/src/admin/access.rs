@@ -10,7 +10,7 @@ use http::{StatusCode, header};
 use subtle::ConstantTimeEq as _;
 
 use castor_config::value::Secret;
-use castor_ops::server::{Peer, PeerAddress};
+use castor_server::{Peer, PeerAddress};
 
 /// How the clients of a listener are authorized.
 #[derive(Clone, Debug)]

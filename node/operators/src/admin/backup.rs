@@ -17,13 +17,13 @@ use super::access::Actor;
 use super::api::error_response;
 use super::documents::{change_error_response, saved_response};
 use castor_api::backup::Backup;
+use castor_audit::AuditAction;
 use castor_cluster::documents::name_ids::NAME_IDS;
 use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
 use castor_cluster::documents::{
     CONSENT, DocumentDescriber, DocumentRestore, Documents, GENERATIONS, OIDC_KEY, SAML_KEY,
     SAML_METADATA, SECOND_FACTOR,
 };
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;

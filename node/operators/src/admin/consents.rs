@@ -14,8 +14,8 @@ use super::ownership::{
     OwnerLookupError, PAGE_SIZE, PageCursor, UserListRequest, lookup_error_response,
 };
 use castor_api::factors::{FactorsCleaned, OwnerStatus, OwnershipEntry, OwnershipReport};
+use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
-use castor_ops::audit::AuditAction;
 use castor_sso::consents::{ConsentRecord, ConsentStore};
 use castor_sso::factors::account_source;
 use castor_user::UserName;

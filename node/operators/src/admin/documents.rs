@@ -16,11 +16,11 @@ use castor_api::documents::{
     ChangePreview, DocumentChangeRequest as ChangeRequest, DocumentHistory, DocumentList,
     DocumentVersionInfo, DocumentsChanged,
 };
+use castor_audit::AuditAction;
 use castor_cluster::documents::{
     DocumentChange, DocumentChangeError, Documents, Precondition, SERVICE, SETTING, SavedChanges,
     describe_version,
 };
-use castor_ops::audit::AuditAction;
 use castor_services::duplicates::{self, ServiceIdentity};
 
 /// The maximum number of documents in one request.

@@ -6,8 +6,8 @@ use castor_proto::ids::{NodeName, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::{Admin, AdminError};
+use castor_audit::{AuditAction, MAX_RECENT_EVENTS};
 use castor_cluster::peer_query::PeerQueries;
-use castor_ops::audit::{AuditAction, MAX_RECENT_EVENTS};
 
 const QUERY_TOPIC: &str = "events";
 const HISTOGRAM_BUCKETS: usize = 60;

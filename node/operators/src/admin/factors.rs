@@ -17,8 +17,8 @@ use castor_api::factors::{
     ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, CompletedMfaReset, DayBypassInfo,
     FactorImportResult, MfaResetResponse, MfaUser, MfaUserError, MfaUserList,
 };
+use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, key::check_rp_id};
 use castor_sso::factors::operators::{ImportedFactors, MfaResetOutcome, SkippedImports};

@@ -24,7 +24,7 @@ use castor_api::federation::{
 };
 use castor_config::pem;
 use castor_metadata::mdq_url;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient, OutboundRequest,
 };
 use castor_saml_idp::SamlIdp;

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use super::access::Actor;
 use super::api::error_response;
 use super::{Admin, DemoFillConfig};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 
 const MAX_SESSIONS_PER_REQUEST: u64 = 20_000;
 /// High enough to fill the batches between nodes.

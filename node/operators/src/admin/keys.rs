@@ -14,9 +14,9 @@ use super::api::{NodeRequest, error_response};
 use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
 use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
 use castor_api::members::BanResponse;
+use castor_audit::AuditAction;
 use castor_cluster::keys::KeyChangeError;
 use castor_cluster::keys::state::parse_key_id;
-use castor_ops::audit::AuditAction;
 use castor_util::clock;
 
 #[derive(Debug, Deserialize)]

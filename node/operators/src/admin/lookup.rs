@@ -17,8 +17,8 @@ use castor_replication::driver::ReplicationHandle;
 use super::access::Actor;
 use super::sessions::{MAX_SESSION_LIMIT, SessionFilter, SessionSelection, TerminationResult};
 use super::{Admin, AdminError};
+use castor_audit::AuditAction;
 use castor_authn::HandlerOutcome;
-use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_user::name::unicode_forms;
 

@@ -10,7 +10,7 @@ use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
 use castor_api::mail::TestMailResponse;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_sso::factors::MfaManager;
 
 #[derive(Debug, Deserialize)]

@@ -51,16 +51,16 @@ use tokio::sync::Semaphore;
 
 use castor_api::saml::ServiceProviderInfo;
 use castor_api::status::NodeStatus;
+use castor_audit::Audit;
 use castor_authn::{Authenticator, AuthenticatorChain, ReloadableList, Throttle};
 use castor_cluster::documents::Documents;
 use castor_cluster::keys::KeyManager;
 use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::snapshot::SessionSnapshots;
 use castor_config::LiveConfig;
-use castor_ops::audit::Audit;
 use castor_ops::capacity::PeakRecorder;
 use castor_ops::health::Health;
-use castor_ops::outbound::OutboundClient;
+use castor_outbound::OutboundClient;
 use castor_saml_idp::SamlIdp;
 use castor_services::ServiceRegistry;
 use castor_sso::factors::{MfaManager, MfaReadError};

@@ -11,9 +11,9 @@ use super::access::Actor;
 use super::api::error_response;
 use super::documents::change_error_response;
 use castor_api::saml::NameIdsImported;
+use castor_audit::AuditAction;
 use castor_cluster::documents::name_ids::{ImportedNameId, NameIdAction};
 use castor_cluster::documents::{DocumentChangeError, Documents};
-use castor_ops::audit::AuditAction;
 use castor_user::UserKey;
 use castor_user::name::to_nfc;
 

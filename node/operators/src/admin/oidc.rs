@@ -15,10 +15,10 @@ use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
 use super::provider::oidc_endpoints;
+use castor_audit::AuditAction;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SamlKeyState;
 use castor_cluster::documents::{Documents, OIDC_KEY, Precondition};
-use castor_ops::audit::AuditAction;
 use castor_services::connect;
 
 const MAX_LISTED_CLIENTS: usize = 20;

@@ -13,7 +13,7 @@ use super::Admin;
 use super::access::Actor;
 use super::api::{error_response, replication_error};
 use castor_api::lifecycle::{self, MAX_QUORUM_OVERRIDE, QuorumOverrideStatus};
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_ops::replica;
 use castor_web::routing::{get, post};
 

@@ -15,9 +15,9 @@ use super::{Admin, AdminError, consents};
 use castor_api::factors::{
     FactorsCleaned, FactorsMoved, FactorsRebound, OwnerStatus, OwnershipEntry, OwnershipReport,
 };
+use castor_audit::AuditAction;
 use castor_authn::{AuthnRejection, HandlerOutcome};
 use castor_cluster::documents::DocumentChangeError;
-use castor_ops::audit::AuditAction;
 use castor_sso::consents::ConsentStore;
 use castor_sso::factors::{MfaManager, MfaRecord, MoveFactorsError, account_source};
 use castor_user::{TypedName, UserKey, UserName};

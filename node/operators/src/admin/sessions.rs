@@ -22,8 +22,8 @@ use super::lookup;
 use super::lookup::ticket_handle;
 use super::{Admin, AdminError};
 
+use castor_audit::AuditAction;
 use castor_cluster::tickets::{OfflineAccess, TicketError, Tickets};
-use castor_ops::audit::{self, AuditAction};
 use castor_sso::gate::LoginRevocation;
 use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason};
 use castor_user::name::is_equivalent;
@@ -497,7 +497,7 @@ fn notify_services(
     });
     let notified = visited.iter().filter(|(key, _)| notified.contains(key));
     notified
-        .map(|(_, visited)| audit::mask_tickets(&visited.url))
+        .map(|(_, visited)| castor_audit::mask_tickets(&visited.url))
         .collect()
 }
 

@@ -14,15 +14,15 @@ use serde_json::Value;
 use tower::ServiceExt as _;
 
 use super::*;
+use castor_audit::AuditOrigin;
 use castor_authn::Authenticator;
 use castor_cluster::keys::StoredClusterKeys;
 use castor_cluster::tickets::Tickets;
 use castor_config::value::{Secret, SettingValue as _};
 use castor_config::{self as config, Config, LiveConfig};
-use castor_ops::audit::{self, AuditOrigin};
-use castor_ops::outbound::{OutboundClient, OutboundMetrics, OutboundTrust};
-use castor_ops::server::{Peer, PeerAddress};
 use castor_ops::testing::{self, TestReplica};
+use castor_outbound::{OutboundClient, OutboundMetrics, OutboundTrust};
+use castor_server::{Peer, PeerAddress};
 use castor_sso::slo::{self, SingleLogout};
 use castor_util::clock::{Clock, Rng};
 
@@ -49,7 +49,7 @@ async fn fixture() -> Fixture {
         server: None,
     };
     let registry = node.metrics.registry();
-    let audit = audit::start(&config, address, Clock::system(), registry).unwrap();
+    let audit = castor_audit::start(&config, address, Clock::system(), registry).unwrap();
     let sources: Vec<Arc<dyn Authenticator>> = Vec::new();
     let live = LiveConfig::from_loaded(config::load(&config::ConfigSources::default()).unwrap());
     let stored = StoredClusterKeys::open(

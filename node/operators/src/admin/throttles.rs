@@ -4,8 +4,8 @@ use serde::Deserialize;
 
 use super::access::Actor;
 use super::{Admin, AdminError};
+use castor_audit::AuditAction;
 use castor_authn::throttle::{PartialClearError, ThrottleCounter, ThrottleFilter};
-use castor_ops::audit::AuditAction;
 
 /// Selects counters; a counter must match every given field.
 #[derive(Clone, Debug, Default, Deserialize)]

@@ -15,8 +15,8 @@ use castor_api::factors::{FactorImportResult, MfaUserError};
 use castor_api::tokens::{
     HardwareTokenChanged, HardwareTokenList, HardwareTokenSummary, NewHardwareToken,
 };
+use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_sso::factors::tokens::{SkippedTokens, TokenAssignmentError, TokenInventoryEntry};
 use castor_sso::mail::{MfaEvent, MfaNotification};

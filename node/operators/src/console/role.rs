@@ -12,7 +12,7 @@ use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form};
 use castor_cluster::tickets::Session;
 use castor_config::Config;
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_services::roles::OperatorRoles;
 use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::{BuiltInSite, CONSOLE};

@@ -8,8 +8,8 @@ use super::{Console, ConsolePage, SignedInRequest};
 use crate::admin::{
     MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, ticket_handle,
 };
+use castor_audit::mask_tickets;
 use castor_cluster::tickets::OfflineAccess;
-use castor_ops::audit::mask_tickets;
 use castor_services::url::strip_jsessionid;
 use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;

@@ -26,7 +26,7 @@ use axum::response::Response;
 use minijinja::Value;
 
 use castor_cluster::tickets::Session;
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::BuiltInSite;
 use render::SiteRenderer;

@@ -21,7 +21,7 @@ use super::sign_in::{LoginRequirement, PagePath};
 use super::site_cookie::{self, SiteCookie};
 use super::{Site, VerifiedForm, csrf};
 use crate::admin::Actor;
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_sso::gate::{self, SiteSession};
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use castor_web::form::{self, Form};

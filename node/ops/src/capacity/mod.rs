@@ -22,7 +22,7 @@ use castor_util::clock;
 use prometheus::{Counter, GaugeVec, IntGauge, Opts, Registry};
 use tokio::time::MissedTickBehavior;
 
-use crate::audit::{Audit, AuditAction};
+use castor_audit::{Audit, AuditAction};
 use peaks::{PeakStore, lock};
 use window::{CounterSample, RateWindow};
 

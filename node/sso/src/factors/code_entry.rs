@@ -5,8 +5,8 @@ use castor_factors::recovery::CodeHash;
 use super::kinds::FactorOutcome;
 use super::metrics::{BYPASS_CODE, ENROLLMENT_CODE, RECOVERY};
 use super::{CodeVerification, MfaManager, MfaRecord, quorum_override};
+use castor_audit::AuditAction;
 use castor_cluster::tickets::AcceptorSet;
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_util::boxed;
 

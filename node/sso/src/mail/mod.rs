@@ -23,10 +23,10 @@ use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
+use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_authn::AuthenticatorChain;
 use castor_cluster::tickets::Tickets;
 use castor_config::LiveConfig;
-use castor_ops::audit::{Audit, AuditAction, AuditEvent};
 use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};

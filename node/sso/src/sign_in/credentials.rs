@@ -5,6 +5,7 @@ use zeroize::Zeroizing;
 use super::gate::{self, LoginStart};
 use super::hand_back::ExternalDependency;
 use super::request::RequestContext;
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_authn::attributes::IncompleteSource;
 use castor_authn::credential::{CredentialError, MAX_PASSWORD_BYTES};
 use castor_authn::throttle::ThrottleAttempt;
@@ -12,7 +13,6 @@ use castor_authn::{
     AccountDetails, ActiveAccount, AuthnOutcome, AuthnRejection, ExpiryWarning,
     PasswordChangeOutcome, PasswordCredential, PasswordViolation, Throttled,
 };
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_user::{Account, AccountId, User};
 use castor_web::pages::AccountProblem;
 

@@ -18,8 +18,8 @@ use crate::slo::{
     BrowserLogout, FrontChannelRequest, LogoutConfirmation, LogoutOrigin, SessionEnd,
     SessionEndReason,
 };
+use castor_audit::AuditAction;
 use castor_cluster::tickets::{RetryMode, SessionLookup, TicketError};
-use castor_ops::audit::AuditAction;
 use castor_util::boxed;
 use castor_web::cookies::{self, SessionCookie};
 use castor_web::headers::CspOptions;

@@ -4,7 +4,7 @@
 use castor_factors::recovery::RecoveryCode;
 
 use crate::factors::{CodeVerification, MfaManager, MfaRecord};
-use castor_ops::audit::RefusalReason;
+use castor_audit::RefusalReason;
 use castor_services::factors::Factor;
 use castor_web::pages::{DuoFailure, FactorFailure, FactorField};
 

@@ -17,10 +17,10 @@ use tracing::Instrument as _;
 
 use super::in_flight::InFlightPermit;
 use super::{Sso, hand_back};
+use castor_audit::{AuditAction, AuditEvent, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::RetryMode;
 use castor_config::types::AccessProtocol;
-use castor_ops::audit::{self, AuditAction, AuditEvent, RefusalDetails, RefusalReason};
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_services::RegisteredService;
 use castor_services::access::AccessRequest;
 use castor_util::clock;
@@ -625,7 +625,7 @@ impl RequestContext<'_> {
     /// Returns the reference that users can quote for this request, and adds it to subsequent log
     /// lines.
     fn log_reference(&self) -> String {
-        let reference = audit::reference(&self.client.request_id);
+        let reference = castor_audit::reference(&self.client.request_id);
         tracing::Span::current().record("reference", &reference);
         reference
     }

@@ -14,7 +14,7 @@ use super::front_logout::LogoutHop;
 use super::gate::{IssuedTicket, TicketDestination};
 use super::request::RequestContext;
 use crate::consents::ConsentRequest;
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
 use castor_web::flow::FlowState;

@@ -16,8 +16,8 @@ use super::recipients::{DeferredRecipient, LogoutPlan, LogoutRecipient};
 use super::saml_response::{MAX_RESPONSE_BYTES, find_refusal};
 use super::undelivered::{self, UndeliveredLogout};
 use super::{FrontChannelRequest, LogoutChannel, SessionEnd, SloShared};
-use castor_ops::audit::{AuditAction, AuditEvent, mask_tickets};
-use castor_ops::outbound::{CallError, CallPurpose, CallTarget, OutboundRequest, PostBody};
+use castor_audit::{AuditAction, AuditEvent, mask_tickets};
+use castor_outbound::{CallError, CallPurpose, CallTarget, OutboundRequest, PostBody};
 use castor_util::clock;
 
 /// Each further delay is five times as long.

@@ -29,10 +29,10 @@ use castor_proto::ticket::TicketKey;
 use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use castor_audit::Audit;
 use castor_cluster::tickets::{PendingLogout, Tickets, VisitedServices};
 use castor_config::{Config, LiveConfig};
-use castor_ops::audit::Audit;
-use castor_ops::outbound::{CallTarget, NetworkScope, OutboundClient, PostBody};
+use castor_outbound::{CallTarget, NetworkScope, OutboundClient, PostBody};
 use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, ServiceRegistry};
 use castor_user::User;

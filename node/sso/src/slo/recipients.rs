@@ -6,7 +6,7 @@ use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
 
 use super::{LogoutChannel, LogoutMessage, NoLogoutMessage};
-use castor_ops::outbound::NetworkScope;
+use castor_outbound::NetworkScope;
 use castor_services::ServiceRegistry;
 use castor_services::definition::{LogoutType, RegisteredService};
 use castor_services::url::strip_jsessionid;

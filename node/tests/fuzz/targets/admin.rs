@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use castor_node::app::assembly::Assembly;
-use castor_ops::server::{Peer, PeerAddress};
 use castor_proto::ticket::{Payload, Principal, Tgt, TicketId};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{Readiness, ReplicationHandle};
 use castor_replication::engine::NewReusableTicket;
+use castor_server::{Peer, PeerAddress};
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use tokio::runtime::Runtime;

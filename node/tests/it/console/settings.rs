@@ -160,7 +160,7 @@ async fn refusals_are_localized_and_name_unresponsive_nodes() {
 #[tokio::test]
 async fn every_refusal_reason_has_german_text() {
     let german = include_str!("../../../operators/templates/console/refusals.de.toml");
-    for reason in castor_ops::audit::RefusalReason::ALL {
+    for reason in castor_audit::RefusalReason::ALL {
         let key = format!("\nreason_{} = ", reason.name());
         assert!(german.contains(&key), "{key}");
     }

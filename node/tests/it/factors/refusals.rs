@@ -1,7 +1,7 @@
 //! Tests the messages that users and the help desk see when a password or second factor is
 //! rejected.
 
-use castor_ops::audit::RefusalReason;
+use castor_audit::RefusalReason;
 use castor_sso::factors::MfaRecord;
 use castor_user::UserName;
 use serde_json::{Value, json};

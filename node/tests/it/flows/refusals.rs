@@ -1,7 +1,6 @@
 //! Tests the search by which operators find out why a request was refused.
 
 use castor_api::refusals::RefusalRecord;
-use castor_ops::audit;
 use castor_proto::ticket::TicketKind;
 
 use crate::util::operators::AdminCaller;
@@ -165,7 +164,7 @@ async fn error_page_reference_finds_refusal_in_every_language() {
             assert_eq!(refusal.reason, reason);
             assert_eq!(refusal.application.as_deref(), Some(service));
             let id = refusal.request_id.as_deref().unwrap();
-            assert_eq!(audit::reference(id), reference);
+            assert_eq!(castor_audit::reference(id), reference);
         }
     }
     assert_eq!(search_refusals(&cluster, 0, "reference=").await.len(), 0);

@@ -9,7 +9,7 @@ use castor_cluster::documents::{
 };
 use castor_config::Config;
 use castor_documents::DocumentId;
-use castor_ops::outbound::OutboundTrust;
+use castor_outbound::OutboundTrust;
 use castor_replication::driver::Readiness;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
-use castor_ops::server::{Peer, PeerAddress};
+use castor_server::{Peer, PeerAddress};
 use tower::ServiceExt as _;
 
 /// An HTTP response with its body read into memory.

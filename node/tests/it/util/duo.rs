@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use castor_ops::outbound::OutboundTrust;
+use castor_outbound::OutboundTrust;
 use castor_web::form::{Form, encode};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
-use castor_ops::server::{Peer, PeerAddress};
+use castor_server::{Peer, PeerAddress};
 use serde_json::Value;
 use tower::ServiceExt as _;
 

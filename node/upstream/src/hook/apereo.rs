@@ -1,7 +1,7 @@
 //! Calls an endpoint that was written for Apereo CAS, and translates its response into a verdict.
 
 use castor_config::types::HookProtocol;
-use castor_ops::outbound::OutboundResponse;
+use castor_outbound::OutboundResponse;
 use castor_util::percent::encode;
 use http::StatusCode;
 use serde::Deserialize;

@@ -15,7 +15,7 @@ use castor_config::HookConfig;
 use castor_config::types::HookProtocol;
 use castor_config::upstream::is_secure_url;
 use castor_config::value::Secret;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallError, CallPurpose, CallTarget, NetworkScope, OutboundClient, OutboundRequest, PostBody,
 };
 use castor_services::RegisteredService;

@@ -187,7 +187,7 @@ fn renewal_keeps_private_keys() {
         assert_ne!(after[certificate], before[certificate]);
         let key = certificate.with_extension("key");
         assert_eq!(after[&key], before[&key], "{}", key.display());
-        castor_ops::server::tls::load(certificate, &key, later).unwrap();
+        castor_server::tls::load(certificate, &key, later).unwrap();
     }
 }
 

@@ -31,7 +31,7 @@ use castor_cluster::testing::{TestCluster, TestClusterNode, wait_until};
 use castor_config::value::SettingValue as _;
 use castor_config::{Config, LiveConfig};
 use castor_ops::metrics::Metrics;
-use castor_ops::outbound::{OutboundMetrics, OutboundTrust};
+use castor_outbound::{OutboundMetrics, OutboundTrust};
 
 const WIKI: &str = "https://wiki.example.org/saml";
 const SHOP: &str = "https://shop.example.org/saml";

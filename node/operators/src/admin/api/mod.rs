@@ -19,7 +19,7 @@ use castor_api::ErrorResponse;
 use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse, UpgradeResponse};
 use castor_api::members::{MemberList, MemberRemoved};
 use castor_api::status::{MemberStatus, NodeStatus};
-use castor_ops::audit::{AuditAction, AuditEvent};
+use castor_audit::{AuditAction, AuditEvent};
 use castor_ops::replica;
 
 impl Admin {

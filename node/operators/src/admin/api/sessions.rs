@@ -12,8 +12,8 @@ use crate::admin::access::Actor;
 use crate::admin::lookup::ticket_handle;
 use crate::admin::sessions::{SessionFilter, SessionSelection, StoredSession, TerminationResult};
 use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
+use castor_audit::AuditAction;
 use castor_cluster::tickets::OfflineAccess;
-use castor_ops::audit::{self, AuditAction};
 use castor_util::clock;
 
 pub(in crate::admin) async fn list(
@@ -136,7 +136,7 @@ fn session_details(
 ) -> SessionInfo<Vec<VisitedServiceInfo>> {
     let services = session.entry.services.iter();
     let services = services.map(|(_, visited)| VisitedServiceInfo {
-        url: audit::mask_tickets(&visited.url),
+        url: castor_audit::mask_tickets(&visited.url),
         last_ticket: clock::format_timestamp(handle.to_wall_time(visited.stamp)),
     });
     let attributes = session.tgt.principal.releasable_attributes();

@@ -37,7 +37,7 @@ use castor_config::{Config, LiveConfig};
 use castor_ops::degraded::DegradedState;
 use castor_ops::health::Health;
 use castor_ops::metrics::{VERSION, build_kind, revision};
-use castor_ops::server::{OnPrimaryPort, Peer};
+use castor_server::{OnPrimaryPort, Peer};
 use castor_services::base_url::find_shadowing;
 use castor_services::factors::Factor;
 use castor_services::file::ServiceFolder;
@@ -620,7 +620,7 @@ mod tests {
 
     use super::*;
     use castor_config::{self as config, UserSelector};
-    use castor_ops::server::PeerAddress;
+    use castor_server::PeerAddress;
 
     #[test]
     fn exemption_is_reported_only_if_protocol_is_enabled_and_mfa_required() {

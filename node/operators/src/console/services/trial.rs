@@ -7,7 +7,7 @@ use minijinja::{Value, context};
 
 use crate::console::SignedInRequest;
 use castor_api::decisions::ReleaseDecision;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_services::RegisteredService;
 use castor_services::base_url::find_shadowing;
 use castor_services::definition::{ServiceProtocol, mask_secrets};

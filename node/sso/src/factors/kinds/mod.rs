@@ -32,8 +32,8 @@ use zeroize::Zeroizing;
 
 use super::record::{AddAuthenticatorError, MfaRecord};
 use super::{CodeVerification, MfaManager};
+use castor_audit::AuditAction;
 use castor_config::Config;
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::clock::Rng;

@@ -15,7 +15,7 @@ use crate::factors::{CodeVerification, RecordOwnership};
 use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
-use castor_ops::audit::{AuditAction, RefusalDetails};
+use castor_audit::{AuditAction, RefusalDetails};
 use castor_services::definition::ServiceLifetimes;
 use castor_services::factors::{BYPASS_CODE_AUDIT_NAME, Factor};
 use castor_upstream::hook::HookEvent;

@@ -12,10 +12,10 @@ use super::mfa::factor_time;
 use super::{Denial, LoginStart, TicketDestination, next_hook_event};
 use crate::sign_in::request::RequestContext;
 use crate::slo::{SessionEnd, SessionEndReason, SingleLogout};
+use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_cluster::tickets::{
     PreviousSession, Session, SessionLimitTrigger, SessionStart, TicketError, Tickets,
 };
-use castor_ops::audit::{Audit, AuditAction, AuditEvent};
 use castor_services::definition::ServiceLifetimes;
 use castor_user::{User, UserName};
 

@@ -3,9 +3,9 @@
 use super::HookStop;
 use crate::sign_in::credentials::audit_reason;
 use crate::sign_in::request::ClientInfo;
+use castor_audit::{RefusalDetails, RefusalReason};
 use castor_authn::AuthnRejection;
 use castor_cluster::tickets::{TicketError, TicketRejection};
-use castor_ops::audit::{RefusalDetails, RefusalReason};
 use castor_services::factors::Factor;
 use castor_user::UnknownCause;
 

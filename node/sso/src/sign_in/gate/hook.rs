@@ -10,8 +10,8 @@ use prometheus::{IntCounterVec, Opts, Registry};
 use super::{Denial, TicketDestination, fit_into_session};
 use crate::sign_in::hand_back::ExternalDependency;
 use crate::sign_in::request::RequestContext;
+use castor_audit::AuditAction;
 use castor_cluster::tickets::Session;
-use castor_ops::audit::AuditAction;
 use castor_services::RegisteredService;
 use castor_upstream::hook::{
     self, HookEvent, HookRequest, HookVerdict, Interrupt, ResumedInterrupt,

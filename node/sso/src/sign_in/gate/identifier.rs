@@ -3,8 +3,8 @@
 //! Imported NameIDs are looked up without regard to case, as in a directory. But another source may
 //! have a different user whose name differs only in case.
 
+use castor_audit::AuditAction;
 use castor_authn::conflicts::CaseVariantOwner;
-use castor_ops::audit::AuditAction;
 use castor_user::UserName;
 
 use super::Denial;

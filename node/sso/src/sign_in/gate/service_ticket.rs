@@ -11,11 +11,11 @@ use super::create::enforce_session_limit;
 use super::hook::{HookCall, check_first_ticket, is_first_ticket};
 use super::{ApiLogin, Denial, SsoSession};
 use crate::sign_in::request::{RequestContext, log_ticket};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{
     ClaimRequest, ClaimedTicket, ConsumeOutcome, Session, SessionLimitTrigger, TicketDetails,
     TicketError, TicketRejection,
 };
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_upstream::hook::{HookEvent, ResumedInterrupt};
 

@@ -10,8 +10,8 @@ use super::authorize::{AuthorizationPurpose, Authorized, authorize};
 use super::{Denial, SsoSession};
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::sites::{ACCOUNT, BuiltInSite};
+use castor_audit::AuditAction;
 use castor_cluster::tickets::{ClaimRequest, ConsumeOutcome, Session, SessionLookup};
-use castor_ops::audit::AuditAction;
 use castor_services::definition::DefinitionReport;
 use castor_web::cookies::SessionCookie;
 

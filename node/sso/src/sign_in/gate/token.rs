@@ -15,10 +15,10 @@ use super::create::create_offline_session;
 use super::session::{GrantSessions, find_grant_sessions};
 use super::{Denial, GATE_FEATURE};
 use crate::sign_in::request::RequestContext;
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::{
     ClaimRequest, ConsumeOutcome, GrantId, RefreshOutcome, TicketError, TicketRejection,
 };
-use castor_ops::audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::oidc::{
     AllowedGrant as GrantType, OFFLINE_ACCESS, OPENID, OidcClientSettings,

@@ -16,8 +16,8 @@ use super::password::NewPasswordForm;
 use crate::sign_in::credentials::{CredentialResult, account_state};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
+use castor_audit::{AuditAction, RefusalDetails};
 use castor_authn::Throttled;
-use castor_ops::audit::{self, AuditAction, RefusalDetails};
 use castor_services::factors::Factor;
 use castor_user::TypedName;
 use castor_util::boxed;
@@ -164,7 +164,7 @@ impl RequestContext<'_> {
             );
         }
         let details = RefusalDetails::new(
-            audit::RefusalReason::CrossSiteForm,
+            castor_audit::RefusalReason::CrossSiteForm,
             request.service_address(),
         );
         self.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);

@@ -15,9 +15,9 @@ use crate::sign_in::gate::{
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::LoginTarget;
 use crate::slo::{SessionEnd, SessionEndReason};
+use castor_audit::AuditAction;
 use castor_authn::ExpiryWarning;
 use castor_cluster::tickets::{PreviousSession, Session, SessionLookup, record_original_session};
-use castor_ops::audit::AuditAction;
 use castor_user::User;
 use castor_web::cookies::SessionCookie;
 use castor_web::headers::CspOptions;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::consents::{CONSENT_FEATURE, ConsentRequest, strip_notice_prefix};
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginTarget;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_services::user_view::UserView;
 use castor_user::{AccountId, User};
 

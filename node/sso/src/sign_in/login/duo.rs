@@ -16,8 +16,8 @@ use crate::factors::kinds::duo::client::{DuoApi, DuoError};
 use crate::factors::metrics::DuoOutcome;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
+use castor_audit::{AuditAction, RefusalDetails};
 use castor_cluster::tickets::PreviousSession;
-use castor_ops::audit::{self, AuditAction, RefusalDetails};
 use castor_services::RegisteredService;
 use castor_services::duo::{DuoOutageMode, DuoPolicy};
 use castor_services::factors::Factor;
@@ -328,7 +328,7 @@ impl RequestContext<'_> {
             action: self.form_action(&request.flow),
             attempt,
             failure,
-            reference: audit::reference(&self.client.request_id),
+            reference: castor_audit::reference(&self.client.request_id),
             help: self.mfa_help_link(),
         });
         let needs = CspOptions {

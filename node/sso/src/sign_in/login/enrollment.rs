@@ -14,7 +14,7 @@ use crate::factors::kinds::EnrollFn;
 use crate::factors::{CodeVerification, MfaManager, MfaRecord};
 use crate::mail::MfaEvent;
 use crate::sign_in::request::RequestContext;
-use castor_ops::audit::AuditAction;
+use castor_audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 

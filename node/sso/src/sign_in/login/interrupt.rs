@@ -21,8 +21,8 @@ use crate::sign_in::gate::{
 use crate::sign_in::pending::PendingKind;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{LoginTarget, NoTicketReason};
+use castor_audit::AuditAction;
 use castor_cluster::tickets::{Session, TicketError};
-use castor_ops::audit::{self, AuditAction};
 use castor_upstream::hook::{Interrupt, InterruptKind, ResumedInterrupt};
 use castor_user::{FactorProof, HookScope, User};
 use castor_util::boxed;
@@ -204,7 +204,7 @@ impl RequestContext<'_> {
 
     /// Renders the page for a denial or a failure of the hook.
     pub(super) fn render_hook_error(&self, stop: &HookStop) -> Response {
-        let reference = audit::reference(&self.client.request_id);
+        let reference = castor_audit::reference(&self.client.request_id);
         let (status, page) = match stop {
             // With 503, a proxy would try the next node and mark this one as failed.
             HookStop::Failed(_) => (

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::factors::MfaManager;
 use castor_config::Config;
-use castor_ops::outbound::{
+use castor_outbound::{
     CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
     OutboundRequest, PostBody,
 };

@@ -16,9 +16,9 @@ use super::{
 };
 use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
 use crate::factors::{CodeVerification, MfaManager, record_id};
+use castor_audit::AuditAction;
 use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
-use castor_ops::audit::AuditAction;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::formatting::to_hex;

@@ -9,7 +9,7 @@ use super::super::LoginRequest;
 use super::OTHER_ACCOUNT_PARAMETER;
 use super::attempt::UpstreamAttempt;
 use crate::sign_in::request::RequestContext;
-use castor_ops::audit::{self, AuditAction, RefusalDetails, RefusalReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_web::headers::CspOptions;
 use castor_web::pages::{Page, UpstreamPage};
 
@@ -107,7 +107,7 @@ impl RequestContext<'_> {
             }),
             selection_url: has_choice.then(|| self.selection_url(request)),
             reference: (cause != UpstreamErrorKind::Cancelled)
-                .then(|| audit::reference(&self.client.request_id)),
+                .then(|| castor_audit::reference(&self.client.request_id)),
         };
         self.page(
             status,

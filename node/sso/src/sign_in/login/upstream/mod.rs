@@ -24,7 +24,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Path;
 use axum::response::Response;
-use castor_ops::server::Peer;
+use castor_server::Peer;
 use castor_upstream::{
     BrowserMessage, CallbackMessage, LOGOUT_PARAMETER, NAME_PARAMETER, UpstreamContext,
     UpstreamProvider,

@@ -8,7 +8,7 @@ use prometheus::Registry;
 use socket2::{Domain, Socket, Type};
 
 use super::*;
-use crate::audit::{Audit, AuditAction, AuditEvent, AuditOrigin, start_with_spool};
+use crate::{Audit, AuditAction, AuditEvent, AuditOrigin, start_with_spool};
 use castor_config::types::{AuditOutput, HostPort, SyslogTarget};
 use castor_util::clock::Clock;
 

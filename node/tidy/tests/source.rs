@@ -48,14 +48,15 @@ impl Repository {
     /// Reads the tree this test was compiled in.
     pub(crate) fn open() -> Self {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .parent()
-            .expect("the crate lies in the workspace")
+            .ancestors()
+            .nth(2)
+            .expect("the crate is in the workspace")
             .to_path_buf();
         let mut files = Vec::new();
         walk(&root, &root, &mut files);
         files.sort_by(|a, b| a.path.cmp(&b.path));
         assert!(
-            files.iter().any(|f| f.path == "proto/tests/tidy/source.rs"),
+            files.iter().any(|f| f.path == "node/tidy/tests/source.rs"),
             "the walk did not even find this file"
         );
         Self { root, files }

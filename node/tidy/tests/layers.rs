@@ -6,7 +6,7 @@ use crate::source::{Repository, SourceFile};
 
 /// The crates under `node/`, lowest layer first. Each may depend on the earlier ones, on
 /// `castor-proto` and on `castor-replication`.
-const NODE_CRATES: [&str; 29] = [
+const NODE_CRATES: [&str; 32] = [
     "castor-macros",
     "castor-url",
     "castor-util",
@@ -22,6 +22,9 @@ const NODE_CRATES: [&str; 29] = [
     "castor-api",
     "castor-services",
     "castor-authn",
+    "castor-outbound",
+    "castor-server",
+    "castor-audit",
     "castor-ops",
     "castor-web",
     "castor-cluster",
@@ -58,7 +61,7 @@ const BASE_CRATES: [&str; 5] = [
 const LDAP_USERS: [&str; 3] = ["castor-authn", "castor-commands", "castor-node"];
 
 /// The remaining crates, each with the workspace crates that it may depend on.
-const OTHER_CRATES: [(&str, &[&str]); 9] = [
+const OTHER_CRATES: [(&str, &[&str]); 10] = [
     ("castor-proto", &[]),
     ("castor-engine", &["castor-proto"]),
     ("castor-replication", &["castor-engine", "castor-proto"]),
@@ -66,6 +69,7 @@ const OTHER_CRATES: [(&str, &[&str]); 9] = [
     ("castor-mutants", &["castor-proto"]),
     ("castor-sim", &["castor-mutants", "castor-proto"]),
     ("castor-loadtest", &[]),
+    ("castor-tidy", &[]),
     (
         "castor-turmoil",
         &[
@@ -77,6 +81,7 @@ const OTHER_CRATES: [(&str, &[&str]); 9] = [
             "castor-preflight",
             "castor-proto",
             "castor-replication",
+            "castor-server",
             "castor-util",
         ],
     ),
@@ -99,6 +104,7 @@ const RESTRICTED_DEPENDENCIES: [(&str, &[&str]); 7] = [
     (
         "axum",
         &[
+            "castor-server",
             "castor-ops",
             "castor-web",
             "castor-demo",
@@ -189,7 +195,7 @@ fn check_manifest(file: &SourceFile) -> Vec<String> {
     };
     let Some(allowed) = allowed_dependencies(name) else {
         return vec![format!(
-            "{}: {name} has no place in proto/tests/tidy/layers.rs",
+            "{}: {name} has no place in node/tidy/tests/layers.rs",
             file.path
         )];
     };

@@ -22,10 +22,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     let prefixes: Vec<&str> = metric_parts.iter().map(|(_, part)| *part).collect();
     let lists = [
         ("alerts", alert_parts(text("monitoring/castor-rules.yml"))),
-        (
-            "audit",
-            audit_action_parts(text("node/ops/src/audit/mod.rs")),
-        ),
+        ("audit", audit_action_parts(text("node/audit/src/lib.rs"))),
         (
             "doctor",
             doctor_code_parts(text("node/commands/src/doctor/codes.rs")),

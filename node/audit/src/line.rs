@@ -7,8 +7,9 @@ use std::net::IpAddr;
 
 use super::refusal::RecentRefusal;
 use super::{AuditEvent, AuditOrigin};
-use crate::log_fields::needs_escape;
+
 use castor_proto::text::all_bytes;
+use castor_util::formatting::needs_json_escape;
 
 /// `who` and `what` may contain untrusted input, so their length is limited.
 const MAX_WHO_CHARS: usize = 256;
@@ -79,7 +80,7 @@ struct JsonLine(Vec<u8>);
 impl JsonLine {
     fn write_string(&mut self, key: &str, value: &str) {
         self.0.extend_from_slice(key.as_bytes());
-        if all_bytes(value, |byte| !needs_escape(byte)) {
+        if all_bytes(value, |byte| !needs_json_escape(byte)) {
             self.0.push(b'"');
             self.0.extend_from_slice(value.as_bytes());
             self.0.push(b'"');

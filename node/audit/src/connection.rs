@@ -14,9 +14,9 @@ use serde_json::Value;
 
 use super::line::action_and_time;
 use super::sink::format_rfc5424;
-use crate::outbound::load_root_store;
 use castor_config::pem;
 use castor_config::types::HostPort;
+use castor_outbound::load_root_store;
 
 /// Applies to each address, and to each step of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,8 +9,6 @@ use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::capacity::MemoryBudget;
-
 /// A body up to this size is covered by its connection's budget, so logins never wait behind slow
 /// uploads.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
@@ -30,12 +28,12 @@ pub struct AdmissionControl {
 }
 
 impl AdmissionControl {
-    /// `max_body` is `http.max_body`.
-    pub fn new(budget: &MemoryBudget, max_body: usize) -> Self {
-        let total = to_kib(budget.body_bytes);
+    /// `body_bytes` is the memory for all large bodies together. `max_body` is `http.max_body`.
+    pub fn new(connections: usize, body_bytes: u64, max_body: usize) -> Self {
+        let total = to_kib(body_bytes);
         Self {
-            connections: Arc::new(Semaphore::new(budget.connections)),
-            spare_connections: budget.connections / 4,
+            connections: Arc::new(Semaphore::new(connections)),
+            spare_connections: connections / 4,
             bodies: Arc::new(Semaphore::new(total as usize)),
             max_body_kib: to_kib(BODY_COPIES * MAX_SAML_BODY_BYTES.max(max_body as u64)).min(total),
         }
@@ -116,11 +114,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_large_bodies_wait_for_memory() {
-        let budget = MemoryBudget {
-            body_bytes: 1 << 20,
-            ..MemoryBudget::for_process(&castor_config::Config::defaults().unwrap())
-        };
-        let admission = AdmissionControl::new(&budget, 64 << 10);
+        let admission = AdmissionControl::new(1, 1 << 20, 64 << 10);
         let read = async |length| {
             let (body, share) = admission.admit_body(Body::from(vec![0; length]));
             let read = tokio::time::timeout(

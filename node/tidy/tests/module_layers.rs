@@ -55,7 +55,7 @@ fn check_file(file: &SourceFile) -> Vec<String> {
     let layer_of = |module: &str| layers.iter().position(|modules| modules.contains(&module));
     let Some(layer) = layer_of(module) else {
         return vec![format!(
-            "{}: {module} has no layer in proto/tests/tidy/module_layers.rs",
+            "{}: {module} has no layer in node/tidy/tests/module_layers.rs",
             file.path
         )];
     };

@@ -33,7 +33,6 @@ use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use hyper_util::rt::TokioIo;
 
-use crate::metrics::VERSION;
 use castor_config::LiveConfig;
 use castor_util::boxed;
 use castor_util::clock;
@@ -445,9 +444,8 @@ fn build_request(
     }
     let headers = request.headers_mut();
     headers.insert(header::HOST, host);
-    if let Ok(agent) = HeaderValue::try_from(format!("castor/{VERSION}")) {
-        headers.insert(header::USER_AGENT, agent);
-    }
+    let agent = concat!("castor/", env!("CARGO_PKG_VERSION"));
+    headers.insert(header::USER_AGENT, HeaderValue::from_static(agent));
     headers.insert(header::ACCEPT, HeaderValue::from_static("*/*"));
     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     if let Some(body) = &call.body {
