@@ -51,6 +51,16 @@ impl NodeArgs {
     }
 }
 
+/// The node to query, and the output format.
+#[derive(Debug, Args)]
+pub(super) struct CommonArgs {
+    #[command(flatten)]
+    pub(super) node: NodeArgs,
+    /// Prints JSON.
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
 /// A blocking client for the administration API.
 pub(super) struct AdminClient {
     socket: PathBuf,

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::client::{AdminClient, NodeArgs, encode_form, parse_response};
+use super::client::{AdminClient, CommonArgs, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell};
 use super::{CommandResult, print, print_json, print_stderr};
 use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
@@ -15,39 +15,30 @@ pub(super) struct KeysArgs {
     command: KeysCommand,
 }
 
-#[derive(Debug, Args)]
-struct KeyRingCommonArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
-}
-
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
     /// Lists the ids of the keys that this node uses. The keys themselves are never shown.
     #[command(after_help = "Example:\n  castor keys list --json")]
-    List(KeyRingCommonArgs),
+    List(CommonArgs),
     /// Rotates to a new key on all nodes, and removes old keys that no session needs.
     #[command(after_help = "Example:\n  castor keys rotate\n\n\
         No user is logged out. The command combines `install` and `use`, and can be run again if \
         it was interrupted. All members must be running. Exit codes: 0 all nodes use the new \
         key, 1 the rotation is incomplete (the reason is printed), 2 usage error.")]
-    Rotate(KeyRingCommonArgs),
+    Rotate(CommonArgs),
     /// Encrypts new and changed signing keys, MFA factors and consents with a new data key.
     #[command(
         after_help = "Example:\n  castor keys rotate && castor keys rotate-data-key\n\n\
         A ban, `castor keys remove --force` and the replacement of the join token do this by themselves. Existing secrets keep \
         their key until they change. Nodes of a release before 0.3 still encrypt with the first data key."
     )]
-    RotateDataKey(KeyRingCommonArgs),
+    RotateDataKey(CommonArgs),
     /// Generates a new key and distributes it to all nodes, without using it for encryption yet.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Install(KeyRingCommonArgs),
+    Install(CommonArgs),
     /// Makes all nodes encrypt with the installed key. Older keys are still used for decryption.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Use(KeyRingCommonArgs),
+    Use(CommonArgs),
     /// Removes an old key from all nodes.
     #[command(
         after_help = "Examples:\n  castor keys remove 3f2a9c01\n  castor keys remove 3f2a9c01 --force\n\n\
@@ -63,7 +54,7 @@ enum KeysCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        common: KeyRingCommonArgs,
+        common: CommonArgs,
     },
     /// Prints the current key ring file, for a new node or a node that has missed too many
     /// rotations.
@@ -79,7 +70,7 @@ enum KeysCommand {
 }
 
 pub(super) fn run(args: &KeysArgs) -> CommandResult {
-    let change = |common: &KeyRingCommonArgs, path: &str, form: String, message: &str| {
+    let change = |common: &CommonArgs, path: &str, form: String, message: &str| {
         let response = AdminClient::new(&common.node)?.post(path, form)?;
         if common.json {
             return print_json(&response);
@@ -134,7 +125,7 @@ pub(super) fn run(args: &KeysArgs) -> CommandResult {
     }
 }
 
-fn list(common: &KeyRingCommonArgs) -> CommandResult {
+fn list(common: &CommonArgs) -> CommandResult {
     let response = AdminClient::new(&common.node)?.get("/admin/v1/keys")?;
     if common.json {
         return print_json(&response);

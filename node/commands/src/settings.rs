@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::client::{AdminClient, NodeArgs};
+use super::client::{AdminClient, CommonArgs, NodeArgs};
 use super::documents::{self, DocumentCollection};
 use super::table::{format_table, sanitize};
 use super::{CommandError, CommandResult, print, print_json};
@@ -28,15 +28,6 @@ pub(super) struct SettingsArgs {
     command: SettingsCommand,
 }
 
-#[derive(Debug, Args)]
-struct SettingsCommonArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
-}
-
 #[derive(Debug, Subcommand)]
 enum SettingsCommand {
     /// Lists the cluster-wide settings and who set them.
@@ -44,7 +35,7 @@ enum SettingsCommand {
         castor config show --running shows the effective value of every setting.")]
     List {
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Prints the value of one setting.
     #[command(after_help = "Example:\n  castor settings get tickets.tgt.idle")]
@@ -52,7 +43,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Changes a setting on all nodes, immediately and without a restart.
     #[command(
@@ -67,7 +58,7 @@ enum SettingsCommand {
         /// The value, in the same format as for `--set`.
         value: String,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Removes a cluster-wide setting. Each node reverts to its own value or to the default.
     #[command(after_help = "Example:\n  castor settings unset tickets.tgt.idle")]
@@ -75,7 +66,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Shows the history of a setting: its values, who set them, and when.
     #[command(after_help = "Example:\n  castor settings history tickets.tgt.idle")]
@@ -83,7 +74,7 @@ enum SettingsCommand {
         /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Restores an earlier value of a setting.
     #[command(
@@ -95,7 +86,7 @@ enum SettingsCommand {
         /// Version, as shown by `castor settings history`.
         version: String,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
     /// Prints all cluster-wide settings as JSON, for `castor settings import`.
     #[command(after_help = "Example:\n  castor settings export > settings.json")]
@@ -110,7 +101,7 @@ enum SettingsCommand {
         /// File to import.
         file: PathBuf,
         #[command(flatten)]
-        common: SettingsCommonArgs,
+        common: CommonArgs,
     },
 }
 
@@ -144,7 +135,7 @@ pub(super) fn run(args: &SettingsArgs) -> CommandResult {
     }
 }
 
-fn list(common: &SettingsCommonArgs) -> CommandResult {
+fn list(common: &CommonArgs) -> CommandResult {
     let stored = documents::fetch_all(&AdminClient::new(&common.node)?, SETTINGS)?;
     if common.json {
         return print_json(
@@ -166,7 +157,7 @@ fn list(common: &SettingsCommonArgs) -> CommandResult {
 
 /// Returns a client after checking the setting's name. A name unknown to this release is accepted
 /// if the cluster has a value for it, which a later release may have set.
-fn client_for_setting(key: &str, common: &SettingsCommonArgs) -> Result<AdminClient, CommandError> {
+fn client_for_setting(key: &str, common: &CommonArgs) -> Result<AdminClient, CommandError> {
     let client = AdminClient::new(&common.node)?;
     match cluster_settings::check_shareable(key) {
         Err(error) if documents::fetch_latest(&client, SETTINGS, key).is_err() => {
@@ -176,7 +167,7 @@ fn client_for_setting(key: &str, common: &SettingsCommonArgs) -> Result<AdminCli
     }
 }
 
-fn get(key: &str, common: &SettingsCommonArgs) -> CommandResult {
+fn get(key: &str, common: &CommonArgs) -> CommandResult {
     let stored = documents::fetch_all(&client_for_setting(key, common)?, SETTINGS)?;
     let setting = stored.into_iter().find(|setting| setting.key == key);
     let setting = setting.ok_or_else(|| {
@@ -202,7 +193,7 @@ fn new_change(key: &str, content: Option<String>) -> DocumentChangeRequest {
     }
 }
 
-fn set(key: &str, value: &str, common: &SettingsCommonArgs) -> CommandResult {
+fn set(key: &str, value: &str, common: &CommonArgs) -> CommandResult {
     let value =
         input_to_toml(key, value).map_err(|error| CommandError::Usage(error.to_string()))?;
     let change = new_change(key, Some(value));
@@ -214,7 +205,7 @@ fn set(key: &str, value: &str, common: &SettingsCommonArgs) -> CommandResult {
     )
 }
 
-fn unset(key: &str, common: &SettingsCommonArgs) -> CommandResult {
+fn unset(key: &str, common: &CommonArgs) -> CommandResult {
     let change = new_change(key, None);
     documents::apply_changes(
         &client_for_setting(key, common)?,
@@ -224,7 +215,7 @@ fn unset(key: &str, common: &SettingsCommonArgs) -> CommandResult {
     )
 }
 
-fn import(file: &Path, common: &SettingsCommonArgs) -> CommandResult {
+fn import(file: &Path, common: &CommonArgs) -> CommandResult {
     let text = read_bounded(file).with_context(|| format!("cannot read {}", file.display()))?;
     let parse_error = |error: serde_json::Error| {
         let file = file.display();

@@ -3,7 +3,7 @@
 use castor_api::status::VoterListStatus;
 use clap::{Args, Subcommand};
 
-use super::client::{AdminClient, NodeArgs, parse_response};
+use super::client::{AdminClient, CommonArgs, parse_response};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
 
 /// Shows or recovers the MFA voter list. To change the voters, set factors.voters on every node.
@@ -19,22 +19,13 @@ enum VotersCommand {
     #[command(after_help = "Example:\n  castor voters list --json\n\n\
         Exit codes: 0 the list in force is the target, 1 the node could not be queried, 2 usage error, 3 a change is pending or \
         the majority is lost.")]
-    List(VotersCommonArgs),
+    List(CommonArgs),
     /// Replaces the voter list after the permanent loss of its majority.
     #[command(after_help = "Example:\n  castor voters recover\n\n\
         Run it on one node, and only if the missing voters are off. If they are only cut off by a partition, a code can be \
         accepted on both sides. The new list is factors.voters if most of these nodes are running, and otherwise up to three \
         running nodes. Exit codes: 0 done, 1 refused because a majority is running, 2 usage error.")]
-    Recover(VotersCommonArgs),
-}
-
-#[derive(Debug, Args)]
-struct VotersCommonArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
+    Recover(CommonArgs),
 }
 
 pub(super) fn run(args: &VotersArgs) -> CommandResult {

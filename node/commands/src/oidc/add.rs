@@ -6,8 +6,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{API_PATH, OidcCommonArgs};
-use crate::client::{AdminClient, encode_form, parse_response};
+use super::API_PATH;
+use crate::client::{AdminClient, CommonArgs, encode_form, parse_response};
 use crate::documents::{self, SERVICES};
 use crate::table::sanitize;
 use crate::{CommandError, CommandResult, print, print_json, print_stderr};
@@ -46,7 +46,7 @@ pub(super) struct AddClientArgs {
     #[arg(long)]
     ask: bool,
     #[command(flatten)]
-    common: OidcCommonArgs,
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]
@@ -56,7 +56,7 @@ pub(super) struct ShowClientArgs {
     #[command(flatten)]
     preset: PresetArgs,
     #[command(flatten)]
-    common: OidcCommonArgs,
+    common: CommonArgs,
 }
 
 #[derive(Debug, Args)]

@@ -12,7 +12,7 @@ use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, RsaKeySize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::client::{AdminClient, NodeArgs, parse_response};
+use super::client::{AdminClient, CommonArgs, parse_response};
 use super::table::{self, Column, cell};
 use super::{CommandError, CommandResult, print, print_json};
 
@@ -26,15 +26,6 @@ const API_PATH: &str = "/admin/v1/oidc";
 pub(super) struct OidcArgs {
     #[command(subcommand)]
     command: OidcCommand,
-}
-
-#[derive(Debug, Args)]
-struct OidcCommonArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -73,7 +64,7 @@ enum SigningAlgorithmArg {
 enum OidcKeysCommand {
     /// Lists the signing keys.
     #[command(after_help = "Example:\n  castor oidc keys list --json")]
-    List(OidcCommonArgs),
+    List(CommonArgs),
     /// Generates a signing key. The first key is active immediately; later keys are only published
     /// until you activate them.
     #[command(
@@ -84,7 +75,7 @@ enum OidcKeysCommand {
         #[arg(long, value_enum, default_value = "rs256")]
         algorithm: SigningAlgorithmArg,
         #[command(flatten)]
-        common: OidcCommonArgs,
+        common: CommonArgs,
     },
     /// Imports the signing keys of an Apereo CAS installation with their key ids, so that clients
     /// need no changes.
@@ -93,7 +84,7 @@ enum OidcKeysCommand {
         /// The JWKS file named in `cas.authn.oidc.jwks.file-system.jwks-file`.
         file: PathBuf,
         #[command(flatten)]
-        common: OidcCommonArgs,
+        common: CommonArgs,
     },
     /// Makes another key the active signing key on all nodes.
     #[command(
@@ -106,7 +97,7 @@ enum OidcKeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        common: OidcCommonArgs,
+        common: CommonArgs,
     },
     /// Removes an inactive signing key.
     #[command(
@@ -118,7 +109,7 @@ enum OidcKeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        common: OidcCommonArgs,
+        common: CommonArgs,
     },
 }
 
@@ -159,12 +150,12 @@ fn generate_key(algorithm: SigningAlgorithmArg) -> anyhow::Result<Zeroizing<Stri
     Ok(key?.serialize_pem().into())
 }
 
-fn post(common: &OidcCommonArgs, path: &str, body: &Value) -> Result<Value, CommandError> {
+fn post(common: &CommonArgs, path: &str, body: &Value) -> Result<Value, CommandError> {
     let client = AdminClient::new(&common.node)?;
     Ok(client.post_json(&format!("{API_PATH}{path}"), body)?)
 }
 
-fn change_key(common: &OidcCommonArgs, path: &str, kid: &str) -> CommandResult {
+fn change_key(common: &CommonArgs, path: &str, kid: &str) -> CommandResult {
     let request = OidcKeyRequest {
         kid: kid.to_owned(),
     };
@@ -172,7 +163,7 @@ fn change_key(common: &OidcCommonArgs, path: &str, kid: &str) -> CommandResult {
 }
 
 /// Imports all keys, and activates the one that was current in Apereo CAS.
-fn import_keys(file: &std::path::Path, common: &OidcCommonArgs) -> CommandResult {
+fn import_keys(file: &std::path::Path, common: &CommonArgs) -> CommandResult {
     let file_name = || file.display().to_string();
     let text = castor_config::source::read_bounded(file).map(Zeroizing::new);
     let mut keys = jwk::parse_keystore(&text.with_context(file_name)?).with_context(file_name)?;
@@ -198,7 +189,7 @@ fn import_keys(file: &std::path::Path, common: &OidcCommonArgs) -> CommandResult
     print_keys(common, &response)
 }
 
-fn print_keys(common: &OidcCommonArgs, response: &Value) -> CommandResult {
+fn print_keys(common: &CommonArgs, response: &Value) -> CommandResult {
     if common.json {
         return print_json(response);
     }

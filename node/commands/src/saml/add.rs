@@ -9,8 +9,7 @@ use castor_saml::xml::decode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::SamlCommonArgs;
-use crate::client::{AdminClient, parse_response};
+use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::documents::{self, FetchedVersion, SERVICES};
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
@@ -33,7 +32,7 @@ pub(super) struct AddSpArgs {
     #[arg(long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<String>,
     #[command(flatten)]
-    common: SamlCommonArgs,
+    common: CommonArgs,
 }
 
 pub(super) fn run(args: &AddSpArgs) -> CommandResult {

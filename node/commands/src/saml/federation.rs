@@ -10,9 +10,8 @@ use castor_saml::keys::Certificate;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::SamlCommonArgs;
 use super::add::{attribute, warn_if_idp_incomplete};
-use crate::client::{AdminClient, parse_response};
+use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::documents::{self, FetchedVersion, SERVICES};
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
@@ -88,7 +87,7 @@ pub(super) struct AddFederationArgs {
     #[arg(long)]
     change_identifiers: bool,
     #[command(flatten)]
-    common: SamlCommonArgs,
+    common: CommonArgs,
 }
 
 pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandResult {

@@ -7,11 +7,10 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use serde_json::json;
 
-use super::SamlCommonArgs;
 use super::id_conflicts::OwnerConflicts;
 use super::shibpid::{ShibpidRow, is_mangled, parse_rows};
 use super::user_sample::UserSample;
-use crate::client::{AdminClient, parse_response};
+use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
 use castor_api::saml::NameIdsImported;
@@ -60,7 +59,7 @@ pub(super) struct ImportIdsArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    common: SamlCommonArgs,
+    common: CommonArgs,
 }
 
 /// The parsed contents of an exported table.

@@ -16,7 +16,7 @@ use rcgen::{CertificateParams, DnType, KeyPair, PKCS_RSA_SHA256, RsaKeySize};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::client::{AdminClient, NodeArgs, parse_response};
+use super::client::{AdminClient, CommonArgs, parse_response};
 use super::table::{self, Column, cell, sanitize};
 use super::{CommandError, CommandResult, print, print_json, print_stderr};
 use castor_api::saml::{
@@ -32,20 +32,11 @@ pub(super) struct SamlArgs {
     command: SamlCommand,
 }
 
-#[derive(Debug, Args)]
-struct SamlCommonArgs {
-    #[command(flatten)]
-    node: NodeArgs,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
-}
-
 #[derive(Debug, Subcommand)]
 enum SamlCommand {
     /// Lists the signing keys and the SPs, with any problems in an SP's metadata.
     #[command(after_help = "Example:\n  castor saml list --json")]
-    List(SamlCommonArgs),
+    List(CommonArgs),
     /// Registers an SP from its metadata on all nodes. If the SP is already registered, replaces
     /// its metadata.
     #[command(
@@ -75,7 +66,7 @@ enum SamlCommand {
         /// Directory to import from.
         folder: PathBuf,
         #[command(flatten)]
-        common: SamlCommonArgs,
+        common: CommonArgs,
     },
     ImportIds(import_ids::ImportIdsArgs),
 }
@@ -95,7 +86,7 @@ enum SamlKeysCommand {
         #[arg(long, default_value = "3650")]
         days: u32,
         #[command(flatten)]
-        common: SamlCommonArgs,
+        common: CommonArgs,
     },
     /// Adds an existing signing key.
     #[command(after_help = "Example:\n  castor saml keys add idp-signing.key idp-signing.crt")]
@@ -105,7 +96,7 @@ enum SamlKeysCommand {
         /// PEM file with the key's certificate.
         certificate: PathBuf,
         #[command(flatten)]
-        common: SamlCommonArgs,
+        common: CommonArgs,
     },
     /// Makes another key the active signing key on all nodes.
     #[command(
@@ -117,7 +108,7 @@ enum SamlKeysCommand {
         /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
-        common: SamlCommonArgs,
+        common: CommonArgs,
     },
     /// Removes an inactive signing key.
     #[command(after_help = "Example:\n  castor saml keys retire 3f2a9c01d2e4b687")]
@@ -125,7 +116,7 @@ enum SamlKeysCommand {
         /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
-        common: SamlCommonArgs,
+        common: CommonArgs,
     },
 }
 
@@ -197,17 +188,13 @@ pub fn generate_signing_key(
     Ok((key.into(), certificate.into()))
 }
 
-fn add_key(
-    common: &SamlCommonArgs,
-    key: &str,
-    certificate: &str,
-) -> Result<Vec<String>, CommandError> {
+fn add_key(common: &CommonArgs, key: &str, certificate: &str) -> Result<Vec<String>, CommandError> {
     let request = json!({ "private_key": key, "certificate": certificate });
     let response = AdminClient::new(&common.node)?.post_json("/admin/v1/saml/keys", &request)?;
     print_added_keys(common, &response, "all nodes have the key")
 }
 
-fn change_key(common: &SamlCommonArgs, action: &str, id: &str, message: &str) -> CommandResult {
+fn change_key(common: &CommonArgs, action: &str, id: &str, message: &str) -> CommandResult {
     let path = format!("/admin/v1/saml/keys/{action}");
     let response = AdminClient::new(&common.node)?.post_json(&path, &json!({ "id": id }))?;
     if common.json {
@@ -219,7 +206,7 @@ fn change_key(common: &SamlCommonArgs, action: &str, id: &str, message: &str) ->
 
 /// Returns the ids of the keys.
 fn print_added_keys(
-    common: &SamlCommonArgs,
+    common: &CommonArgs,
     response: &Value,
     message: &str,
 ) -> Result<Vec<String>, CommandError> {
@@ -232,7 +219,7 @@ fn print_added_keys(
     Ok(keys)
 }
 
-fn import_key(folder: &Path, common: &SamlCommonArgs) -> CommandResult {
+fn import_key(folder: &Path, common: &CommonArgs) -> CommandResult {
     let find = |subdirectory: &str, name: &str| {
         let candidates = [folder.join(name), folder.join(subdirectory).join(name)];
         candidates.into_iter().find(|candidate| candidate.is_file())
@@ -295,7 +282,7 @@ fn format_definitions(sp: &ServiceProviderInfo) -> Option<String> {
     }
 }
 
-fn list(common: &SamlCommonArgs) -> CommandResult {
+fn list(common: &CommonArgs) -> CommandResult {
     let response = AdminClient::new(&common.node)?.get("/admin/v1/saml")?;
     if common.json {
         return print_json(&response);

@@ -27,8 +27,7 @@ use castor_saml::metadata::{self, MAX_METADATA_BYTES};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 
-use super::SamlCommonArgs;
-use crate::client::{AdminClient, NodeArgs, parse_response};
+use crate::client::{AdminClient, CommonArgs, NodeArgs, parse_response};
 use crate::doctor::probe;
 use crate::{CommandError, CommandResult, print, print_json};
 use castor_api::doctor::CheckOutcome;
@@ -77,7 +76,7 @@ pub(super) struct CheckMetadataArgs {
     #[arg(long, value_name = "FILE", requires = "copy")]
     certificate: Option<PathBuf>,
     #[command(flatten)]
-    common: SamlCommonArgs,
+    common: CommonArgs,
 }
 
 pub(super) fn run(command: &MetadataCommand) -> CommandResult {
