@@ -79,11 +79,7 @@ impl DemoDirectory {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
             .local_addr()?
             .port();
-        let secret: String = rng
-            .bytes::<16>()
-            .iter()
-            .map(|b| format!("{b:02x}"))
-            .collect();
+        let secret = hex::encode(rng.bytes::<16>());
         write_private(&folder.join("service-password"), secret.as_bytes())?;
         let root = folder.display();
         let config = format!(

@@ -22,7 +22,6 @@ use castor_services::service_url::ServiceUrl;
 use castor_services::upstream::UPSTREAM_HANDLER;
 use castor_user::{Account, FactorProof, LoginMethod, User, UserName};
 use castor_util::clock::{Rng, monotonic};
-use castor_util::formatting::to_hex;
 use castor_util::percent::encode;
 
 const TIMEOUT_MINUTES: u64 = 10;
@@ -38,7 +37,7 @@ pub(super) fn run(
     let client = AdminClient::new(&NodeArgs::new(socket, PathBuf::new()))?;
     let list: UpstreamList = parse_response(&client.get("/admin/v1/upstreams")?)?;
     let provider = find_usable_idp(&list, name)?;
-    let id = to_hex(&Rng::system().bytes::<16>());
+    let id = hex::encode(Rng::system().bytes::<16>());
     let link = format!(
         "{}/clientredirect?client_name={}&trial={id}",
         list.public_url,

@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 
 use crate::table::sanitize;
 use castor_user::UserKey;
-use castor_util::formatting::to_hex;
 use castor_util::text::decode;
 
 /// A repository export takes less than a kilobyte per device.
@@ -193,7 +192,7 @@ fn convert_security_key(device: &Value) -> Result<Value, String> {
     Ok(json!({
         "name": trimmed_str(&device["credentialNickname"]),
         "since": parse_java_time(&device["registrationTime"]),
-        "handle": to_hex(&handle),
+        "handle": hex::encode(handle),
         "credential": credential,
     }))
 }

@@ -251,12 +251,12 @@ fn build_username_provider(
     args: &AddFederationArgs,
 ) -> anyhow::Result<Value> {
     let mut provider = previous.cloned().unwrap_or_else(|| {
-        let salt = Rng::system().bytes::<32>().map(|byte| format!("{byte:02x}"));
+        let salt = hex::encode(Rng::system().bytes::<32>());
         json!({
             "@class": "org.apereo.cas.services.AnonymousRegisteredServiceUsernameAttributeProvider",
             GENERATOR_FIELD: {
                 "@class": "org.apereo.cas.authentication.principal.ShibbolethCompatiblePersistentIdGenerator",
-                "salt": salt.concat(),
+                "salt": salt,
                 "encoding": "BASE32",
             },
         })

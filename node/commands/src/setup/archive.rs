@@ -2,18 +2,14 @@
 //!
 //! The output is uncompressed ustar without links. All entries are accessible only to their owner.
 
-use anyhow::bail;
-
-const BLOCK_BYTES: usize = 512;
-/// The size of the header's name field.
-const MAX_NAME_BYTES: usize = 100;
-const MAX_PREFIX_BYTES: usize = 155;
+use anyhow::anyhow;
+use tar::{EntryType, Header};
 
 /// Builds an archive with a single top-level directory.
 pub(super) struct TarBuilder {
     folder: String,
     mtime: u64,
-    bytes: Vec<u8>,
+    builder: tar::Builder<Vec<u8>>,
 }
 
 impl TarBuilder {
@@ -26,9 +22,9 @@ impl TarBuilder {
         let mut archive = Self {
             folder: folder.to_owned(),
             mtime: now_ms / 1000,
-            bytes: Vec::new(),
+            builder: tar::Builder::new(Vec::new()),
         };
-        archive.add_entry("", &[], 0o700, b'5')?;
+        archive.add_entry("", &[], 0o700, EntryType::Directory)?;
         Ok(archive)
     }
 
@@ -38,7 +34,7 @@ impl TarBuilder {
     ///
     /// Fails if the path is too long.
     pub(super) fn add_file(&mut self, path: &str, content: &[u8]) -> anyhow::Result<()> {
-        self.add_entry(path, content, 0o600, b'0')
+        self.add_entry(path, content, 0o600, EntryType::Regular)
     }
 
     /// Adds a file with mode 0700.
@@ -47,13 +43,11 @@ impl TarBuilder {
     ///
     /// Fails if the path is too long.
     pub(super) fn add_executable(&mut self, path: &str, content: &[u8]) -> anyhow::Result<()> {
-        self.add_entry(path, content, 0o700, b'0')
+        self.add_entry(path, content, 0o700, EntryType::Regular)
     }
 
-    pub(super) fn finish(mut self) -> Vec<u8> {
-        // Two zero blocks mark the end of the archive.
-        self.bytes.resize(self.bytes.len() + 2 * BLOCK_BYTES, 0);
-        self.bytes
+    pub(super) fn finish(self) -> anyhow::Result<Vec<u8>> {
+        Ok(self.builder.into_inner()?)
     }
 
     fn add_entry(
@@ -61,49 +55,22 @@ impl TarBuilder {
         path: &str,
         content: &[u8],
         mode: u32,
-        type_flag: u8,
+        entry_type: EntryType,
     ) -> anyhow::Result<()> {
         let path = format!("{}/{path}", self.folder);
-        let Some((prefix, name)) = split_path(&path) else {
-            bail!("{path}: the name is too long for an archive; use a shorter one");
-        };
-        let mut header = [0_u8; BLOCK_BYTES];
-        let mut put = |offset: usize, bytes: &[u8]| {
-            header[offset..offset + bytes.len()].copy_from_slice(bytes);
-        };
-        put(0, name.as_bytes());
-        put(100, format!("{mode:07o}").as_bytes());
-        // Owner and group: root.
-        put(108, b"0000000");
-        put(116, b"0000000");
-        put(124, format!("{:011o}", content.len()).as_bytes());
-        put(136, format!("{:011o}", self.mtime).as_bytes());
-        // The checksum is computed with its own field filled with spaces.
-        put(148, b"        ");
-        put(156, &[type_flag]);
-        put(257, b"ustar\x0000");
-        put(345, prefix.as_bytes());
-        let checksum: u32 = header.iter().copied().map(u32::from).sum();
-        header[148..156].copy_from_slice(format!("{checksum:06o}\0 ").as_bytes());
-        self.bytes.extend_from_slice(&header);
-        self.bytes.extend_from_slice(content);
-        let padded_len = self.bytes.len().next_multiple_of(BLOCK_BYTES);
-        self.bytes.resize(padded_len, 0);
-        Ok(())
+        let mut header = Header::new_ustar();
+        header.set_path(&path).map_err(|_| {
+            anyhow!("{path}: the name is too long for an archive; use a shorter one")
+        })?;
+        header.set_entry_type(entry_type);
+        header.set_mode(mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(content.len() as u64);
+        header.set_mtime(self.mtime);
+        header.set_cksum();
+        Ok(self.builder.append(&header, content)?)
     }
-}
-
-/// Splits a path into the header's prefix and name fields.
-fn split_path(path: &str) -> Option<(&str, &str)> {
-    if path.len() <= MAX_NAME_BYTES {
-        return Some(("", path));
-    }
-    let mut slashes = path.match_indices('/');
-    slashes.find_map(|(offset, _)| {
-        let (prefix, name) = (&path[..offset], &path[offset + 1..]);
-        (prefix.len() <= MAX_PREFIX_BYTES && name.len() <= MAX_NAME_BYTES && !name.is_empty())
-            .then_some((prefix, name))
-    })
 }
 
 #[cfg(test)]
@@ -128,7 +95,7 @@ mod tests {
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
-        let bytes = archive.finish();
+        let bytes = archive.finish().unwrap();
         tar.stdin.take().unwrap().write_all(&bytes).unwrap();
         assert!(tar.wait().unwrap().success());
         for (path, mode, size) in [

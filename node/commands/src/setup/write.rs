@@ -436,7 +436,7 @@ impl SetupWriter<'_> {
             manifest.push('\n');
         }
         archive.add_file("files", manifest.as_bytes())?;
-        Ok(archive.finish())
+        archive.finish()
     }
 
     fn build_proxy_archive(&self) -> anyhow::Result<Vec<u8>> {
@@ -456,7 +456,7 @@ impl SetupWriter<'_> {
                 castor_config::pem::read_text(path).with_context(|| path.display().to_string())?;
             archive.add_file(&format!("tls/{name}"), text.as_bytes())?;
         }
-        Ok(archive.finish())
+        archive.finish()
     }
 
     /// Writes a scrape configuration and the alert rules.

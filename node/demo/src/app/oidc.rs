@@ -125,8 +125,7 @@ impl OidcApp {
     }
 
     fn random_token(&self) -> String {
-        let bytes = self.app.setup.rng.bytes::<32>();
-        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.app.setup.rng.bytes::<32>())
     }
 
     /// Sends a request to Castor over verified HTTPS. With `fields` it is a form POST.

@@ -136,8 +136,7 @@ impl SamlApp {
     }
 
     fn new_header(&self, destination: &str) -> MessageHeader {
-        let id = self.app.setup.rng.bytes::<20>();
-        let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(self.app.setup.rng.bytes::<20>());
         MessageHeader {
             id: format!("_{id}"),
             issue_instant: self.now(),

@@ -59,8 +59,7 @@ impl<V: Clone> AppSessions<V> {
 
     /// Creates a session and returns its `Set-Cookie` value.
     pub(super) fn create(&self, ticket: &str, data: V) -> HeaderValue {
-        let bytes = self.rng.bytes::<16>();
-        let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(self.rng.bytes::<16>());
         let cookie = format!("{}={id}; Path=/; HttpOnly; SameSite=Lax", self.cookie_name);
         let mut entries = self.lock();
         if entries.len() >= MAX_SESSIONS {

@@ -32,13 +32,9 @@ pub(super) enum TransportSecret {
 
 /// Returns `None` for a non-hex character or an odd length.
 pub(super) fn decode_hex(text: &str) -> Option<Zeroizing<Vec<u8>>> {
-    let digits = text.chars().map(|c| c.to_digit(16));
-    let digits: Option<Vec<u32>> = digits.collect();
-    let digits = Zeroizing::new(digits?);
-    let (pairs, rest) = digits.as_chunks::<2>();
-    let byte = |[high, low]: &[u32; 2]| (high << 4 | low) as u8;
-    rest.is_empty()
-        .then(|| Zeroizing::new(pairs.iter().map(byte).collect()))
+    let mut bytes = Zeroizing::new(vec![0; text.len() / 2]);
+    hex::decode_to_slice(text, &mut bytes).ok()?;
+    Some(bytes)
 }
 
 impl TransportSecret {
