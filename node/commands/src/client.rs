@@ -149,7 +149,7 @@ impl AdminClient {
         timeout: Duration,
     ) -> anyhow::Result<Value> {
         let body = serde_json::to_string(value)?;
-        self.request(Method::POST, path, (JSON, body), timeout)
+        self.request(Method::POST, path, JSON, body, timeout)
     }
 
     /// Prints the node's name and socket to standard error.
@@ -168,17 +168,18 @@ impl AdminClient {
         form: String,
         timeout: Duration,
     ) -> anyhow::Result<Value> {
-        self.request(method, path, (FORM, form), timeout)
+        self.request(method, path, FORM, form, timeout)
     }
 
     fn request(
         &self,
         method: Method,
         path: &str,
-        body: (&'static str, String),
+        content_type: &'static str,
+        body: String,
         timeout: Duration,
     ) -> anyhow::Result<Value> {
-        let response = self.exchange(method, path, body);
+        let response = self.exchange(method, path, content_type, body);
         self.runtime
             .block_on(async { tokio::time::timeout(timeout, response).await })
             .with_context(|| format!("{} does not answer", self.socket.display()))?
@@ -188,7 +189,8 @@ impl AdminClient {
         &self,
         method: Method,
         path: &str,
-        (content_type, body): (&'static str, String),
+        content_type: &'static str,
+        body: String,
     ) -> anyhow::Result<Value> {
         let stream = UnixStream::connect(&self.socket).await.with_context(|| {
             format!(

@@ -38,8 +38,7 @@ impl std::fmt::Debug for MfaCredentials {
     }
 }
 
-/// Enrolls an authenticator unless the user has one. `login` is the password and the URL of a
-/// service that requires MFA.
+/// Enrolls an authenticator unless the user has one. `service` must require MFA.
 ///
 /// # Errors
 /// Fails if all attempts fail.
@@ -47,22 +46,24 @@ pub(super) async fn enroll(
     client: &DemoClient,
     public_url: &str,
     dir: &Path,
-    login: (&str, &str),
+    password: &str,
+    service: &str,
 ) -> anyhow::Result<MfaCredentials> {
     for _ in 1..MAX_ATTEMPTS {
-        if let Ok(credentials) = try_enroll(client, public_url, dir, login).await {
+        if let Ok(credentials) = try_enroll(client, public_url, dir, password, service).await {
             return Ok(credentials);
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    try_enroll(client, public_url, dir, login).await
+    try_enroll(client, public_url, dir, password, service).await
 }
 
 async fn try_enroll(
     client: &DemoClient,
     public_url: &str,
     dir: &Path,
-    (password, service): (&str, &str),
+    password: &str,
+    service: &str,
 ) -> anyhow::Result<MfaCredentials> {
     let file = dir.join(SECRET_FILE);
     let credentials = |secret: &TotpSecret| MfaCredentials {
@@ -72,7 +73,7 @@ async fn try_enroll(
     };
     let url = format!("{public_url}/login?service={}", encode(service));
     let mut browser = ScriptedBrowser::new(client);
-    let response = browser.login(&url, (FACTOR_USER, password)).await?;
+    let response = browser.login(&url, FACTOR_USER, password).await?;
     let page = body_text(&response);
     let Some(secret) = extract_secret(&page) else {
         if !page.contains("name=\"code\"") {
@@ -164,10 +165,10 @@ mod tests {
         let ca = WebCa::open(dir.path(), &Clock::system()).unwrap();
         let client = DemoClient::new(&ca.certificate).unwrap();
         let (_running, public_url) = start_mock();
-        let login = ("p", "http://127.0.0.1:1/secret");
-        let first = try_enroll(&client, &public_url, dir.path(), login).await;
+        let (password, service) = ("p", "http://127.0.0.1:1/secret");
+        let first = try_enroll(&client, &public_url, dir.path(), password, service).await;
         assert!(first.is_err(), "there was no session");
-        let credentials = enroll(&client, &public_url, dir.path(), login)
+        let credentials = enroll(&client, &public_url, dir.path(), password, service)
             .await
             .unwrap();
         assert_eq!(credentials.totp_secret, SECRET);

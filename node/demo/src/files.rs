@@ -308,7 +308,8 @@ pub(super) fn write_config(
     dir: &Path,
     node: &NodeFiles,
     nodes: &[NodeFiles],
-    (identity, public_url): (Option<&CertificateFiles>, &str),
+    identity: Option<&CertificateFiles>,
+    public_url: &str,
     directory: Option<&DemoDirectory>,
     args: &DemoArgs,
 ) -> anyhow::Result<()> {
@@ -481,7 +482,8 @@ mod tests {
                     dir,
                     node,
                     &self.nodes,
-                    (None, "https://localhost:8443/cas"),
+                    None,
+                    "https://localhost:8443/cas",
                     None,
                     &self.args,
                 )?;

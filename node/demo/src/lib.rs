@@ -185,7 +185,8 @@ impl DemoFolder {
                 &dir,
                 node,
                 &nodes,
-                (node_identity, &public_url),
+                node_identity,
+                &public_url,
                 directory.as_ref(),
                 args,
             )
@@ -283,8 +284,8 @@ impl DemoFolder {
             return None;
         }
         let service = format!("{}{}", app::url(self.state.app_ports[0]), app::MFA_PAGE);
-        let login = (self.state.password.as_str(), service.as_str());
-        let registered = factor::enroll(client, public_url, &self.dir, login).await;
+        let password = &self.state.password;
+        let registered = factor::enroll(client, public_url, &self.dir, password, &service).await;
         let report = |error: &anyhow::Error| {
             let user = factor::FACTOR_USER;
             output::note(&format!("The user {user} has no second factor: {error:#}"));
@@ -307,9 +308,10 @@ impl DemoFolder {
             .iter()
             .map(|node| (node.state.name.clone(), node.url()))
             .collect();
-        let user = (USERNAME, self.state.password.as_str());
+        let password = &self.state.password;
         let service = app::url(self.state.app_ports[0]);
-        let tags = app::discover_tags(client, public_url, user, &urls, &service).await;
+        let tags =
+            app::discover_tags(client, public_url, USERNAME, password, &urls, &service).await;
         tags.unwrap_or_else(|error| {
             output::note(&format!(
                 "The applications cannot show node names: {error:#}"

@@ -57,7 +57,8 @@ impl<'a> ScriptedBrowser<'a> {
     pub(super) async fn login(
         &mut self,
         url: &str,
-        (name, password): (&str, &str),
+        name: &str,
+        password: &str,
     ) -> anyhow::Result<BufferedResponse> {
         // Without `choose=password` the page may redirect to an external IdP, or have no form.
         let separator = if url.contains('?') { '&' } else { '?' };

@@ -169,21 +169,12 @@ pub(super) fn run(args: &AccountsArgs) -> CommandResult {
     let query = query_all(&handlers, &sources, name, password.as_ref());
     let mut report = runtime.block_on(query);
     report.unusable = unusable;
-    report.service = evaluate_service(
-        args,
-        config,
-        url.as_ref(),
-        (typed_name, report.user.clone()),
-    )?;
+    report.service = evaluate_service(args, config, url.as_ref(), typed_name, report.user.clone())?;
     if config.hook.url.is_some() && report.user.is_some() {
         runtime.block_on(call_hook(args, config, &mut report))?;
         // Evaluate again, because the service's rules also see the hook's attributes.
-        report.service = evaluate_service(
-            args,
-            config,
-            url.as_ref(),
-            (typed_name, report.user.clone()),
-        )?;
+        report.service =
+            evaluate_service(args, config, url.as_ref(), typed_name, report.user.clone())?;
     }
 
     if args.json {
@@ -244,7 +235,8 @@ fn evaluate_service(
     args: &TestArgs,
     config: &Config,
     url: Option<&ServiceUrl>,
-    (name, account): (&str, Option<(User, &'static str)>),
+    name: &str,
+    account: Option<(User, &'static str)>,
 ) -> Result<Option<(String, DryRunResult)>, CommandError> {
     let Some(service) = &args.service else {
         return Ok(None);

@@ -64,7 +64,8 @@ pub(super) fn run(
                 args,
                 config,
                 url,
-                (name.as_str(), Some((user, UPSTREAM_HANDLER))),
+                name.as_str(),
+                Some((user, UPSTREAM_HANDLER)),
             )?
         }
         None => None,

@@ -136,13 +136,13 @@ pub(super) fn run(args: &FactorsArgs) -> CommandResult {
             force,
             node,
             json,
-        } => reset((name, *force), node, *json),
+        } => reset(name, *force, node, *json),
         FactorsCommand::Pass {
             name,
             end,
             node,
             json,
-        } => manage_bypass_code((name, *end), node, *json),
+        } => manage_bypass_code(name, *end, node, *json),
         FactorsCommand::Tokens(args) => tokens::run(args),
         FactorsCommand::Import(args) => import::run(args),
         FactorsCommand::Move(args) => ownership::move_factors(args),
@@ -252,7 +252,7 @@ fn render_user(user: &MfaUser) -> String {
     out
 }
 
-fn reset((name, force): (&str, bool), node: &NodeArgs, json: bool) -> CommandResult {
+fn reset(name: &str, force: bool, node: &NodeArgs, json: bool) -> CommandResult {
     let force = force.then(|| "true".to_owned());
     let form = encode_form(&[("user", Some(name.to_owned())), ("force", force)]);
     let response = AdminClient::new(node)?.post("/admin/v1/factors/reset", form)?;
@@ -277,7 +277,7 @@ fn reset((name, force): (&str, bool), node: &NodeArgs, json: bool) -> CommandRes
     Ok(())
 }
 
-fn manage_bypass_code((name, end): (&str, bool), node: &NodeArgs, json: bool) -> CommandResult {
+fn manage_bypass_code(name: &str, end: bool, node: &NodeArgs, json: bool) -> CommandResult {
     let end = end.then(|| "true".to_owned());
     let form = encode_form(&[("user", Some(name.to_owned())), ("end", end)]);
     let response = AdminClient::new(node)?.post("/admin/v1/factors/pass", form)?;

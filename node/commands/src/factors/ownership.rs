@@ -251,11 +251,11 @@ pub(super) fn clean(args: &CleanArgs) -> CommandResult {
         result => result?,
     };
     let parse_names = |response: &Value| Ok(parse_response::<FactorsCleaned>(response)?.removed);
-    let removed = factors.apply(&client, args, (gone, "factors/clean"), parse_names)?;
-    let removed_consents = consents.apply(&client, args, (gone, "consents/clean"), parse_names)?;
+    let removed = factors.apply(&client, args, gone, "factors/clean", parse_names)?;
+    let removed_consents = consents.apply(&client, args, gone, "consents/clean", parse_names)?;
     let reason = "not found in any directory or users file";
     let extra = json!({ "consents_removed": removed_consents });
-    factors.print_result(args, (gone, "removed", reason), &removed, extra)?;
+    factors.print_result(args, gone, "removed", reason, &removed, extra)?;
     if !args.json && consents.scanned > 0 {
         let verb = if args.dry_run { "would be " } else { "" };
         let (users, total) = (
@@ -278,9 +278,9 @@ pub(super) fn rebind(args: &RebindArgs) -> CommandResult {
         &[OwnerStatus::Other][..],
     );
     let parse_names = |response: &Value| Ok(parse_response::<FactorsRebound>(response)?.rebound);
-    let rebound = scan.apply(&client, args, (selected, "factors/rebind"), parse_names)?;
+    let rebound = scan.apply(&client, args, selected, "factors/rebind", parse_names)?;
     let reason = "the same users with new ids";
-    scan.print_result(args, (selected, "rebound", reason), &rebound, json!({}))?;
+    scan.print_result(args, selected, "rebound", reason, &rebound, json!({}))?;
     scan.check_safety_limit(args, selected, "users")
 }
 
@@ -291,7 +291,8 @@ impl OwnershipScan {
         &self,
         client: &AdminClient,
         args: &BulkChangeArgs,
-        (selected, path): (&[OwnerStatus], &str),
+        selected: &[OwnerStatus],
+        path: &str,
         parse_names: fn(&Value) -> anyhow::Result<Vec<String>>,
     ) -> anyhow::Result<Vec<String>> {
         let affected = self.names_with_status(selected);
@@ -314,7 +315,9 @@ impl OwnershipScan {
     fn print_result(
         &self,
         args: &BulkChangeArgs,
-        (selected, action, reason): (&[OwnerStatus], &str, &str),
+        selected: &[OwnerStatus],
+        action: &str,
+        reason: &str,
         changed: &[String],
         extra: Value,
     ) -> CommandResult {

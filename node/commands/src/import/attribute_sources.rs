@@ -75,7 +75,8 @@ fn last_segment(name: &str) -> &str {
 impl RepositoryDraft {
     fn set_field(
         &mut self,
-        (kind, number): (RepositoryKind, usize),
+        kind: RepositoryKind,
+        number: usize,
         field: &str,
         property: &Property,
         value: &str,
@@ -358,7 +359,7 @@ pub(super) fn import(
             Ok(_) if options.disabled => FieldMapping::NotNeeded(
                 "merger is NONE, so the attributes of this repository are not used",
             ),
-            Ok(value) => repository.set_field((kind, number), field, property, value.trim()),
+            Ok(value) => repository.set_field(kind, number, field, property, value.trim()),
             Err(reason) => FieldMapping::Manual(reason),
         };
         if let FieldMapping::Set(..) | FieldMapping::NeedsReview(..) = mapping {

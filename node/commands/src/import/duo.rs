@@ -104,12 +104,12 @@ pub(super) fn import(
         }
         first.apply_rules(RULES);
         let note = "has no equivalent: see docs/operating/factors.md#duo";
-        first.write_outcomes((unsupported.clone(), note), outcomes);
+        first.write_outcomes(&unsupported, note, outcomes);
     }
     for other in groups {
         let note = "only one Duo provider is supported, and the first is imported: use mfa-duo in the \
              service definitions that name this one";
-        other.write_outcomes((unsupported.clone(), note), outcomes);
+        other.write_outcomes(&unsupported, note, outcomes);
     }
     if keys.is_empty() {
         warn_if_duo_required(properties, outcomes);

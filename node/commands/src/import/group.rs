@@ -186,10 +186,11 @@ impl PropertyGroup {
         }
     }
 
-    /// Copies the results to `outcomes`. Fields without a result get `fallback`.
+    /// Copies the results to `outcomes`. Fields without a result get `status` and `note`.
     pub(super) fn write_outcomes(
         self,
-        fallback: (ImportStatus, &str),
+        status: &ImportStatus,
+        note: &str,
         outcomes: &mut [PropertyOutcome],
     ) {
         for field in self.fields {
@@ -197,7 +198,7 @@ impl PropertyGroup {
                 row.line == field.line && row.name == field.original_name
             };
             if let Some(row) = outcomes.iter_mut().find(is_same_property) {
-                let fallback = || (fallback.0.clone(), fallback.1.to_owned());
+                let fallback = || (status.clone(), note.to_owned());
                 (row.status, row.note) = field.result.unwrap_or_else(fallback);
             }
         }

@@ -82,7 +82,8 @@ pub(super) fn import(
             "Castor has one login hook, and another endpoint is imported: call both from a hook of your own".to_owned()
         };
         group.write_outcomes(
-            (ImportStatus::NotSupported { security: true }, &note),
+            &ImportStatus::NotSupported { security: true },
+            &note,
             outcomes,
         );
     }

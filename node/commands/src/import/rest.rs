@@ -99,10 +99,8 @@ pub(super) fn import(
             Err(error) => format!("this REST service is not imported: {error}"),
         };
         group.write_outcomes(
-            (
-                ImportStatus::NotSupported { security: true },
-                &fallback_note,
-            ),
+            &ImportStatus::NotSupported { security: true },
+            &fallback_note,
             outcomes,
         );
     }

@@ -98,17 +98,14 @@ pub(super) async fn validate(
         .get(UPSTREAM_HEADER)
         .and_then(|value| value.to_str().ok());
     Ok(build_session(
-        setup,
-        (service, ticket),
-        success,
-        upstream,
-        millis,
+        setup, service, ticket, success, upstream, millis,
     ))
 }
 
 fn build_session(
     setup: &AppSetup,
-    (service, ticket): (&str, &str),
+    service: &str,
+    ticket: &str,
     success: AuthenticationSuccess,
     upstream: Option<&str>,
     millis: f64,

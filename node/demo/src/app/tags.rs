@@ -21,13 +21,14 @@ use castor_util::percent::encode;
 pub(in super::super) async fn discover(
     client: &DemoClient,
     public_url: &str,
-    credentials: (&str, &str),
+    user: &str,
+    password: &str,
     nodes: &[(String, String)],
     service: &str,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let mut browser = ScriptedBrowser::new(client);
     let response = browser
-        .login(&format!("{public_url}/login"), credentials)
+        .login(&format!("{public_url}/login"), user, password)
         .await?;
     if !browser.is_logged_in() {
         bail!("the login returned {} without a cookie", response.status);

@@ -170,7 +170,7 @@ pub(super) fn select_active(
             active.push((kind, number, group));
             continue;
         };
-        group.write_outcomes((ImportStatus::NotNeeded, reason), outcomes);
+        group.write_outcomes(&ImportStatus::NotNeeded, reason, outcomes);
     }
     active
 }

@@ -107,7 +107,8 @@ pub(super) fn import(
         if let Some(reason) = kind.unsupported_reason() {
             group.apply_rules(kinds::UNSUPPORTED_IDP_RULES);
             group.write_outcomes(
-                (ImportStatus::NotSupported { security: true }, reason),
+                &ImportStatus::NotSupported { security: true },
+                reason,
                 outcomes,
             );
             continue;
@@ -412,10 +413,10 @@ impl IdpDraft {
             }));
         imported.commands.extend(self.commands);
         self.group.apply_rules(COMMON_RULES);
-        let fallback = (
-            ImportStatus::NotSupported { security: true },
+        self.group.write_outcomes(
+            &ImportStatus::NotSupported { security: true },
             NO_EQUIVALENT_NOTE,
+            outcomes,
         );
-        self.group.write_outcomes(fallback, outcomes);
     }
 }

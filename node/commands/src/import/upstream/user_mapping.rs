@@ -159,11 +159,11 @@ impl UserMapping {
 
     /// Records the results for the global properties.
     pub(super) fn write_outcomes(self, outcomes: &mut [PropertyOutcome]) {
-        let fallback = (
-            ImportStatus::NotNeeded,
+        self.core.write_outcomes(
+            &ImportStatus::NotNeeded,
             "it does not affect the user names of any IdP",
+            outcomes,
         );
-        self.core.write_outcomes(fallback, outcomes);
     }
 }
 

@@ -98,12 +98,7 @@ fn check(args: &CheckMetadataArgs) -> CommandResult {
     let now = Clock::system().timestamp();
     let copy = match &args.copy {
         Some(location) => {
-            let loaded = load_copy(
-                &client,
-                (location, args.certificate.as_deref()),
-                &entity,
-                now,
-            )?;
+            let loaded = load_copy(&client, location, args.certificate.as_deref(), &entity, now)?;
             copy::check_copies(&entity, &[loaded], MissingCopySeverity::Error)
         }
         None => {
@@ -169,7 +164,8 @@ fn fetch_copies(
 /// Loads the copy from the file or URL given with `--copy`.
 fn load_copy(
     client: &AdminClient,
-    (location, certificate): (&str, Option<&Path>),
+    location: &str,
+    certificate: Option<&Path>,
     entity: &IdpEntity,
     now: Timestamp,
 ) -> anyhow::Result<FederationCopy> {

@@ -1,11 +1,11 @@
 //! Converts the properties to settings, and renders a castor.toml that the loader accepts.
 
+mod limits;
+
 use std::collections::BTreeMap;
 
 use toml::Value;
 
-use super::super::CommandError;
-use super::super::table::sanitize;
 use super::attribute_sources;
 use super::claims;
 use super::databases;
@@ -20,6 +20,8 @@ use super::rules::{self, ImportRule};
 use super::transformation;
 use super::upstream;
 use super::values::{self, MappingResult, SettingList};
+use crate::CommandError;
+use crate::table::sanitize;
 use castor_config::{self as config, ConfigSources};
 
 const OUTPUT_FILE_NAME: &str = "castor.toml";
@@ -37,10 +39,6 @@ const PER_NODE_SETTINGS: [&str; 2] = ["http.listen", "services.folder"];
 
 /// The note for a property without a rule.
 const UNKNOWN_NOTE: &str = "not known";
-
-/// Castor's defaults of `authn.throttle.user_failures` and `authn.throttle.window`.
-const DEFAULT_THROTTLE_FAILURES: i64 = 5;
-const DEFAULT_THROTTLE_WINDOW_MS: u64 = 15 * 60 * 1_000;
 
 /// How a property was imported.
 #[derive(Clone, Debug, PartialEq)]
@@ -508,7 +506,8 @@ impl ConfigImport {
                 let reason = format!("{origin} overrides it with another URL");
                 self.set_result(
                     name.line,
-                    (ImportStatus::NotSupported { security: false }, reason),
+                    ImportStatus::NotSupported { security: false },
+                    reason,
                 );
             }
             return;
@@ -532,7 +531,7 @@ impl ConfigImport {
             }
             Err(reason) => (ImportStatus::NotSupported { security: true }, reason),
         };
-        self.set_result(name.line, (status, note));
+        self.set_result(name.line, status, note);
     }
 
     /// Imports external IdPs, Duo and the hook. They all need the public URL to redirect users
@@ -598,103 +597,10 @@ impl ConfigImport {
     }
 
     /// Replaces the result for the property on a line.
-    fn set_result(&mut self, line: usize, result: (ImportStatus, String)) {
+    fn set_result(&mut self, line: usize, status: ImportStatus, note: String) {
         if let Some(row) = self.outcomes.iter_mut().find(|row| row.line == line) {
-            (row.status, row.note) = result;
-        }
-    }
-
-    /// Notes when the window was raised to Castor's minimum of one minute.
-    fn note_raised_throttle_window(
-        &mut self,
-        properties: &[Property],
-        placeholders: &Placeholders<'_>,
-    ) {
-        let mut properties = properties.iter();
-        let window = properties.find(|item| {
-            current_name(&item.canonical()) == "cas.authn.throttle.failure.rangeseconds"
-        });
-        let Some((window, line)) =
-            window.map(|item| (placeholders.resolve(&item.value), item.line))
-        else {
-            return;
-        };
-        if let Ok(seconds @ 1..60) = window.unwrap_or_default().parse::<u64>()
-            && let Some(row) = self.outcomes.iter_mut().find(|row| row.line == line)
-        {
-            row.note = format!(
-                "{}; Apereo CAS has {seconds} s, but Castor's minimum is 1m",
-                row.note
-            );
-        }
-    }
-
-    /// Apereo CAS allows an idle timeout longer than the maximum lifetime, where it has no effect.
-    fn clamp_idle_timeout(&mut self) {
-        let max = ("tickets.tgt.max_life", "8h");
-        self.clamp_duration(("tickets.tgt.idle", "2h"), max);
-    }
-
-    /// Apereo CAS allows a lockout longer than the window, but Castor does not.
-    fn clamp_throttle_delay(&mut self) {
-        let max = ("authn.throttle.window", "15m");
-        self.clamp_duration(("authn.throttle.max_delay", "5m"), max);
-    }
-
-    /// Notes settings that allow more failed logins than Castor's defaults.
-    fn note_weak_throttle(&mut self) {
-        let defaults = format!(
-            "weaker than Castor's default, {DEFAULT_THROTTLE_FAILURES} failures in {}; remove the setting \
-             to use the default",
-            values::format_duration(DEFAULT_THROTTLE_WINDOW_MS)
-        );
-        for outcome in &mut self.outcomes {
-            let ImportStatus::Mapped(settings) = &outcome.status else {
-                continue;
-            };
-            let weaker = settings.iter().any(|(key, value)| match *key {
-                "authn.throttle.enabled" => value.as_bool() == Some(false),
-                "authn.throttle.user_failures" => value
-                    .as_integer()
-                    .is_some_and(|n| n > DEFAULT_THROTTLE_FAILURES),
-                "authn.throttle.window" => value.as_str().is_some_and(|window| {
-                    values::parse_duration_ms(window, 1)
-                        .is_ok_and(|ms| ms < DEFAULT_THROTTLE_WINDOW_MS)
-                }),
-                _ => false,
-            });
-            if weaker {
-                outcome.note = format!("{}; {defaults}", outcome.note);
-            }
-        }
-    }
-
-    /// Limits the first setting to the value of the second. Each comes with the default to use if
-    /// it is unset.
-    fn clamp_duration(
-        &mut self,
-        (key, default): (&'static str, &str),
-        (max_key, max_default): (&'static str, &str),
-    ) {
-        let ms = |key: &str, default: &str| {
-            let set = self.settings.get(key).and_then(|(value, _)| value.as_str());
-            values::parse_duration_ms(set.unwrap_or(default), 1).unwrap_or(u64::MAX)
-        };
-        let max = ms(max_key, max_default);
-        if ms(key, default) > max {
-            let value = Value::String(values::format_duration(max));
-            let reason = format!("no longer than {max_key}");
-            for outcome in &mut self.outcomes {
-                let ImportStatus::Mapped(settings) = &mut outcome.status else {
-                    continue;
-                };
-                if let Some((_, current)) = settings.iter_mut().find(|(current, _)| *current == key)
-                {
-                    *current = value.clone();
-                    outcome.note = format!("{}; {reason}", format_settings(settings));
-                }
-            }
-            self.settings.insert(key, (value, reason));
+            row.status = status;
+            row.note = note;
         }
     }
 }
