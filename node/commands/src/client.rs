@@ -89,7 +89,7 @@ fn resolve_socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf
             _ => ConfigSources::default(),
         }
     };
-    let loaded = config::load(&sources).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(&sources).map_err(CommandError::usage)?;
     Ok(loaded.config.ops.admin_socket)
 }
 

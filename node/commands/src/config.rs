@@ -159,8 +159,7 @@ pub(super) fn run(args: ConfigArgs) -> CommandResult {
             show_running(&node, json)
         }
         ConfigCommand::Show { source, json, .. } => {
-            let loaded = config::load(&source.into_sources())
-                .map_err(|error| CommandError::Usage(error.to_string()))?;
+            let loaded = config::load(&source.into_sources()).map_err(CommandError::usage)?;
             if json {
                 print_json(&reference::EffectiveSetting::list(&loaded.resolved))
             } else {

@@ -111,6 +111,12 @@ pub enum CommandError {
     Unhealthy,
 }
 
+impl CommandError {
+    fn usage(error: impl std::fmt::Display) -> Self {
+        Self::Usage(error.to_string())
+    }
+}
+
 impl From<anyhow::Error> for CommandError {
     fn from(error: anyhow::Error) -> Self {
         Self::Failed(error)

@@ -63,7 +63,7 @@ enum PkiCommand {
 #[derive(Debug, Args)]
 struct IssueArgs {
     /// Node name, as in node.name.
-    #[arg(value_name = "NODE", value_parser = node_name)]
+    #[arg(value_name = "NODE", value_parser = NodeName::parse)]
     node: NodeName,
     /// Directory with ca.pem and ca.key.
     #[arg(long, value_name = "DIR", default_value = "pki")]
@@ -85,7 +85,7 @@ struct IssueArgs {
 #[command(group = clap::ArgGroup::new("whose").required(true))]
 struct RenewArgs {
     /// Node name, as in node.name.
-    #[arg(value_name = "NODE", value_parser = node_name, group = "whose")]
+    #[arg(value_name = "NODE", value_parser = NodeName::parse, group = "whose")]
     node: Option<NodeName>,
     /// Renews every certificate in --dir and in its node directories.
     #[arg(long, group = "whose", conflicts_with_all = ["out", "days"])]
@@ -107,10 +107,6 @@ struct RenewArgs {
     /// Accepted for compatibility with older scripts. The certificate is always replaced.
     #[arg(long, hide = true)]
     force: bool,
-}
-
-pub(super) fn node_name(text: &str) -> Result<NodeName, String> {
-    NodeName::parse(text).map_err(|error| error.to_string())
 }
 
 pub(super) fn run(args: &PkiArgs) -> CommandResult {
@@ -169,8 +165,8 @@ fn init(
     let [certificate, key, keyring] = ["ca.pem", "ca.key", "keyring"].map(|name| dir.join(name));
     files::ensure_absent(&[&certificate, &key, &keyring], force)?;
     let now = clock.wall_ms();
-    let ca = CertificateAuthority::create(cluster, now, days.into())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let ca =
+        CertificateAuthority::create(cluster, now, days.into()).map_err(CommandError::usage)?;
     let ring = generate_keyring(now, rng)?;
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     files::write(&key, ca.key_pem().as_bytes(), PRIVATE)?;
@@ -227,7 +223,7 @@ fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> CommandResult {
     let ca = read_ca(&args.dir)?;
     let pem = ca
         .issue_node(&args.node, clock.wall_ms(), args.days.into())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+        .map_err(CommandError::usage)?;
     std::fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
     files::write(&key, pem.key.as_bytes(), PRIVATE)?;
     files::write(&certificate, pem.certificate.as_bytes(), PUBLIC)?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -92,14 +93,14 @@ struct SessionFilterArgs {
 }
 
 /// Parses a number of seconds, or a duration in configuration syntax.
-pub(super) fn age(text: &str) -> Result<u64, String> {
+pub(super) fn age(text: &str) -> anyhow::Result<u64> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
     }
     let value = toml::Value::String(text.to_owned());
     let age = ConfigDuration::from_toml(&value, Path::new(""));
     age.map(|age| age.as_secs())
-        .map_err(|_| "expected seconds, or a duration such as 90m, 2h or 7d".to_owned())
+        .map_err(|_| anyhow!("expected seconds, or a duration such as 90m, 2h or 7d"))
 }
 
 impl SessionFilterArgs {
@@ -255,7 +256,7 @@ fn end_sessions(
     }
     match (handle, &filter.user) {
         _ if ended > 0 => Ok(()),
-        (Some(_), _) => Err(anyhow::anyhow!("no session has this handle").into()),
+        (Some(_), _) => Err(anyhow!("no session has this handle").into()),
         // Scripts can read the count from the JSON.
         (None, Some(_)) if json => Ok(()),
         (None, Some(user)) => {
@@ -281,10 +282,10 @@ mod tests {
     #[test]
     fn age_accepts_seconds_or_duration() {
         for (text, seconds) in [("0", 0), ("7200", 7_200), ("90m", 5_400), ("7d", 604_800)] {
-            assert_eq!(age(text), Ok(seconds), "{text}");
+            assert_eq!(age(text).unwrap(), seconds, "{text}");
         }
         for text in ["", "-1", "2 weeks", "1.5h"] {
-            assert!(age(text).unwrap_err().contains("90m"), "{text}");
+            assert!(age(text).unwrap_err().to_string().contains("90m"), "{text}");
         }
     }
 }

@@ -194,8 +194,7 @@ fn new_change(key: &str, content: Option<String>) -> DocumentChangeRequest {
 }
 
 fn set(key: &str, value: &str, common: &CommonArgs) -> CommandResult {
-    let value =
-        input_to_toml(key, value).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let value = input_to_toml(key, value).map_err(CommandError::usage)?;
     let change = new_change(key, Some(value));
     documents::apply_changes(
         &AdminClient::new(&common.node)?,

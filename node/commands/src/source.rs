@@ -54,7 +54,7 @@ pub(super) fn load_and_check(
     clock: &Clock,
     rng: &Rng,
 ) -> Result<NodeInputs, CommandError> {
-    let loaded = config::load(sources).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(sources).map_err(CommandError::usage)?;
     castor_preflight::check(loaded, clock, rng)
         .map_err(|problems| CommandError::Usage(problem::format_lines(&problems)))
 }

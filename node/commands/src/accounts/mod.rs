@@ -132,12 +132,11 @@ struct AccountTestReport {
 
 pub(super) fn run(args: &AccountsArgs) -> CommandResult {
     let AccountsCommand::Test(args) = &args.command;
-    let loaded = config::load(&args.source.clone().into_sources())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(&args.source.clone().into_sources()).map_err(CommandError::usage)?;
     let config = &*effective::load_config(&loaded, args.service.is_some())?;
     let url = args.service.as_deref().filter(|_| !args.saml);
     let url = url.map(ServiceUrl::parse).transpose();
-    let url = url.map_err(|error| CommandError::Usage(error.to_string()))?;
+    let url = url.map_err(CommandError::usage)?;
     if let Some(provider) = &args.upstream {
         return upstream::run(args, config, provider, url.as_ref());
     }
@@ -192,7 +191,7 @@ async fn call_hook(
     config: &Config,
     report: &mut AccountTestReport,
 ) -> Result<(), CommandError> {
-    let outbound = open_outbound(config).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let outbound = open_outbound(config).map_err(CommandError::usage)?;
     let matched = report
         .service
         .as_ref()
@@ -279,7 +278,7 @@ pub(super) fn open_users_file(config: &Config) -> Result<Option<FileAuthenticato
     let rng = Rng::system();
     let pool = HashPool::start(1, 1).map_err(anyhow::Error::from)?;
     let users = FileAuthenticator::open(path, Arc::new(pool), DummyHashKey::random(&rng), rng);
-    let users = users.map_err(|error| CommandError::Usage(error.to_string()))?;
+    let users = users.map_err(CommandError::usage)?;
     Ok(Some(users.with_ignore_case(config.authn.file.ignore_case)))
 }
 

@@ -1,5 +1,6 @@
 //! The interval of a report: whole days in UTC, or exact times.
 
+use anyhow::{Context as _, bail};
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -20,7 +21,7 @@ impl ReportInterval {
         from: Option<&str>,
         to: Option<&str>,
         now: Timestamp,
-    ) -> Result<Self, String> {
+    ) -> anyhow::Result<Self> {
         let day = |time: Timestamp| time.to_zoned(TimeZone::UTC).date().to_string();
         let to = to.map_or_else(|| day(now), str::to_owned);
         let last = parse_bounds(&to).and_then(|(_, end)| Timestamp::from_millisecond(end - 1).ok());
@@ -29,11 +30,12 @@ impl ReportInterval {
     }
 
     /// Parses both bounds. If `to` is a day, that whole day is included.
-    pub(super) fn parse(from: &str, to: &str) -> Result<Self, String> {
-        let (start, _) = parse_bounds(from).ok_or_else(|| invalid_time_message("--from", from))?;
-        let (_, end) = parse_bounds(to).ok_or_else(|| invalid_time_message("--to", to))?;
+    pub(super) fn parse(from: &str, to: &str) -> anyhow::Result<Self> {
+        let (start, _) =
+            parse_bounds(from).with_context(|| invalid_time_message("--from", from))?;
+        let (_, end) = parse_bounds(to).with_context(|| invalid_time_message("--to", to))?;
         if start >= end {
-            return Err(format!("--from {from} is not before --to {to}"));
+            bail!("--from {from} is not before --to {to}");
         }
         Ok(Self {
             from_ms: start,

@@ -116,8 +116,7 @@ pub(super) fn run(args: AuditArgs) -> CommandResult {
 }
 
 fn configured_audit_file(source: ConfigSourceArgs) -> Result<PathBuf, CommandError> {
-    let loaded = config::load(&source.into_sources())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(&source.into_sources()).map_err(CommandError::usage)?;
     let audit = loaded.config.audit;
     match (audit.output, audit.file) {
         (AuditOutput::File, Some(file)) => Ok(file),
@@ -131,7 +130,7 @@ fn configured_audit_file(source: ConfigSourceArgs) -> Result<PathBuf, CommandErr
 fn run_report(args: ReportArgs) -> CommandResult {
     let now = Clock::system().timestamp();
     let requested = ReportInterval::from_args(args.from.as_deref(), args.to.as_deref(), now);
-    let requested = requested.map_err(CommandError::Usage)?;
+    let requested = requested.map_err(CommandError::usage)?;
     let files = if args.files.is_empty() {
         vec![configured_audit_file(args.source)?]
     } else {
@@ -144,7 +143,7 @@ fn run_report(args: ReportArgs) -> CommandResult {
     if is_truncated {
         print_stderr("the interval has not ended yet; events are counted until now");
     }
-    let mut tally = AuditTally::new(interval, &args.node).map_err(CommandError::Usage)?;
+    let mut tally = AuditTally::new(interval, &args.node).map_err(CommandError::usage)?;
     lines::read_all(&files, &mut |line| tally.add_line(line))?;
     for warning in report::collect_warnings(&tally) {
         print_stderr(&format!("warning: {warning}"));

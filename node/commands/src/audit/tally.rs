@@ -7,6 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
+use anyhow::bail;
 use castor_proto::ids::NodeName;
 use serde::Deserialize;
 
@@ -78,7 +79,7 @@ pub(super) struct AuditTally {
 
 impl AuditTally {
     /// Creates an empty tally. The `expected` nodes are reported even if they have no events.
-    pub(super) fn new(interval: ReportInterval, expected: &[String]) -> Result<Self, String> {
+    pub(super) fn new(interval: ReportInterval, expected: &[String]) -> anyhow::Result<Self> {
         let bucket_ms = interval.length_ms().saturating_div_ceil(MAX_BUCKETS);
         let names = AuditAction::ALL.iter().enumerate();
         let mut tally = Self {
@@ -97,7 +98,7 @@ impl AuditTally {
         };
         for name in expected {
             if NodeName::parse(name).is_err() {
-                return Err(format!("--node {name:?} is not a valid node name"));
+                bail!("--node {name:?} is not a valid node name");
             }
             tally.node_entry(name);
         }

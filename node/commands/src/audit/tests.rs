@@ -72,12 +72,17 @@ fn omitted_dates_default_to_today() {
         ),
     ] {
         assert_eq!(
-            parse(from, to),
-            ReportInterval::parse(expected.0, expected.1),
+            parse(from, to).unwrap(),
+            ReportInterval::parse(expected.0, expected.1).unwrap(),
             "{from:?} {to:?}"
         );
     }
-    assert!(parse(None, Some("soon")).unwrap_err().contains("soon"));
+    assert!(
+        parse(None, Some("soon"))
+            .unwrap_err()
+            .to_string()
+            .contains("soon")
+    );
     assert!(parse(Some("2026-10-04"), None).is_err());
 }
 

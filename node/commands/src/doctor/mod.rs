@@ -183,18 +183,19 @@ async fn check_public_url(
 ) -> Vec<(&'static str, CheckOutcome)> {
     let settings = &diagnostics.settings;
     let logins = diagnostics.sign_ins.as_ref();
+    let untested = |reason: &anyhow::Error| CheckOutcome::Untested(reason.to_string());
     let result = match &settings.public_url {
         Some(url) => {
             let probes = probe::probe_public_url(url, settings, &diagnostics.token).await;
             probes.map(|probes| (url, probes))
         }
-        None => Err("http.public_url is not set".to_owned()),
+        None => Err(anyhow::anyhow!("http.public_url is not set")),
     };
     let (url, probes) = match result {
         Ok(result) => result,
         Err(reason) => {
             return vec![
-                ("public URL", CheckOutcome::Untested(reason)),
+                ("public URL", untested(&reason)),
                 (
                     "IP addresses of logins",
                     public_url::check_login_addresses(logins, None),
@@ -203,7 +204,6 @@ async fn check_public_url(
         }
     };
     let header = settings.request_id_header.as_deref();
-    let untested = |reason: &String| CheckOutcome::Untested(reason.clone());
     let (client, scheme, request_id, last_resort) = match &probes.echo {
         Ok((echo, local)) => (
             public_url::check_client_address(echo, *local),

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use anyhow::anyhow;
 use bytes::Bytes;
 use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use http::{HeaderName, Method, Request, Uri, header};
@@ -44,15 +45,15 @@ pub(super) struct PublicUrlResponse {
 }
 
 /// The result of each probe.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct ProbeResults {
     /// The redirect to the login page.
-    pub(super) home: Result<PublicUrlResponse, String>,
+    pub(super) home: anyhow::Result<PublicUrlResponse>,
     /// The same request with a service URL of maximum length.
-    pub(super) long_url: Result<PublicUrlResponse, String>,
+    pub(super) long_url: anyhow::Result<PublicUrlResponse>,
     /// The request as the node received it, and this host's address. An error if the response was
     /// not from a node of this cluster.
-    pub(super) echo: Result<(ProbeResponse, Option<IpAddr>), String>,
+    pub(super) echo: anyhow::Result<(ProbeResponse, Option<IpAddr>)>,
     pub(super) certificate: Option<ObservedCertificate>,
 }
 
@@ -66,10 +67,10 @@ pub(crate) struct ObservedCertificate {
 }
 
 /// The result of probing one page.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct PageProbe {
     /// The HTTP status, or why there was no response.
-    pub(crate) status: Result<u16, String>,
+    pub(crate) status: anyhow::Result<u16>,
     pub(crate) certificate: Option<ObservedCertificate>,
 }
 
@@ -100,7 +101,7 @@ pub(super) async fn probe_public_url(
     url: &str,
     settings: &DiagnosticSettings,
     token: &str,
-) -> Result<ProbeResults, String> {
+) -> anyhow::Result<ProbeResults> {
     let verifier = RecordingVerifier::new(settings.ca_file.as_deref())?;
     let address = "https://example.org/";
     let long = format!(
@@ -117,7 +118,7 @@ pub(super) async fn probe_public_url(
     let echo = echo.and_then(|response| {
         let echo = serde_json::from_slice(&response.body);
         let echo = echo.map_err(|_| {
-            format!(
+            anyhow!(
                 "The response to {url}/doctor has status {} and is not from a node of this release: the reverse proxy must forward this path",
                 response.status
             )
@@ -138,11 +139,11 @@ async fn request(
     url: &str,
     id_header: Option<&str>,
     verifier: &Arc<RecordingVerifier>,
-) -> Result<PublicUrlResponse, String> {
+) -> anyhow::Result<PublicUrlResponse> {
     tokio::time::timeout(REQUEST_TIMEOUT, exchange(method, url, id_header, verifier))
         .await
-        .map_err(|_| format!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))?
-        .map_err(|error| format!("{error:#}"))
+        .map_err(|_| anyhow!("no answer within {} s", REQUEST_TIMEOUT.as_secs()))?
+        .map_err(|error| anyhow!("{error:#}"))
 }
 
 async fn exchange(
@@ -203,11 +204,11 @@ struct RecordingVerifier {
 }
 
 impl RecordingVerifier {
-    fn new(ca_file: Option<&Path>) -> Result<Arc<Self>, String> {
-        let roots = load_root_store(ca_file).map_err(|error| error.to_string())?;
+    fn new(ca_file: Option<&Path>) -> anyhow::Result<Arc<Self>> {
+        let roots = load_root_store(ca_file)?;
         let provider = Arc::new(aws_lc_rs::default_provider());
         let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        let inner = inner.map_err(|error| format!("{error}; install ca-certificates"))?;
+        let inner = inner.map_err(|error| anyhow!("{error}; install ca-certificates"))?;
         let observed = Mutex::default();
         Ok(Arc::new(Self { inner, observed }))
     }

@@ -13,7 +13,7 @@ const MIN_SAMPLE_SESSIONS: usize = 20;
 /// Checks that the public URL responds and redirects to its own login page.
 pub(super) fn check_login_redirect(
     url: &str,
-    home: &Result<PublicUrlResponse, String>,
+    home: &anyhow::Result<PublicUrlResponse>,
 ) -> CheckOutcome {
     let response = match home {
         Ok(response) => response,
@@ -202,8 +202,8 @@ pub(super) fn check_last_resort(echo: &ProbeResponse, has_peers: bool) -> CheckO
 
 /// Checks that a service URL of maximum length passes the proxy in both directions.
 pub(super) fn check_long_url(
-    home: &Result<PublicUrlResponse, String>,
-    long: &Result<PublicUrlResponse, String>,
+    home: &anyhow::Result<PublicUrlResponse>,
+    long: &anyhow::Result<PublicUrlResponse>,
 ) -> CheckOutcome {
     if !home.as_ref().is_ok_and(|home| home.location.is_some()) {
         return CheckOutcome::Untested(
@@ -261,7 +261,7 @@ mod tests {
 
     const URL: &str = "https://sso.example.org/cas";
 
-    fn redirect_to(location: &str) -> Result<PublicUrlResponse, String> {
+    fn redirect_to(location: &str) -> anyhow::Result<PublicUrlResponse> {
         Ok(PublicUrlResponse {
             status: 307,
             location: Some(location.to_owned()),
@@ -269,7 +269,7 @@ mod tests {
         })
     }
 
-    fn error_response(status: u16) -> Result<PublicUrlResponse, String> {
+    fn error_response(status: u16) -> anyhow::Result<PublicUrlResponse> {
         Ok(PublicUrlResponse {
             status,
             ..PublicUrlResponse::default()
@@ -345,7 +345,7 @@ mod tests {
             )
             .contains("502")
         );
-        let timed_out = Err("no answer within 2 s".to_owned());
+        let timed_out = Err(anyhow::anyhow!("no answer within 2 s"));
         assert!(
             expect_single_finding(check_login_redirect(URL, &timed_out), "front-door")
                 .contains("within 2 s")

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_factors::totp::TotpSecret;
@@ -99,7 +99,7 @@ impl ApereoMfaExport {
             user => user,
         };
         let parsed = match user {
-            "" => Err("it has no username".to_owned()),
+            "" => Err(anyhow!("it has no username")),
             _ if is_key => convert_security_key(device),
             _ => convert_totp(device),
         };
@@ -134,13 +134,12 @@ impl ApereoMfaExport {
 
 impl ExportedUser {
     /// Passkeys send the user handle at each login, so all keys of a user must have the same one.
-    fn add_key(&mut self, key: Value) -> Result<(), String> {
+    fn add_key(&mut self, key: Value) -> anyhow::Result<()> {
         let first = self.security_keys.first().unwrap_or(&key);
         if first["handle"] != key["handle"] {
-            return Err(
+            bail!(
                 "its userIdentity.id differs from that of the user's first key: the user must \
                  register it again"
-                    .to_owned(),
             );
         }
         self.security_keys.push(key);
@@ -153,42 +152,38 @@ fn trimmed_str(value: &Value) -> &str {
 }
 
 /// Converts a TOTP authenticator to the format of the import API.
-fn convert_totp(device: &Value) -> Result<Value, String> {
+fn convert_totp(device: &Value) -> anyhow::Result<Value> {
     let secret = trimmed_str(&device["secretKey"]);
     if device["records"].is_string() {
-        return Err(
+        bail!(
             "it is from a database, where devices can be encrypted: export them from the actuator \
              endpoint webAuthnDevices/export"
-                .to_owned(),
         );
     }
     if secret.contains('.') {
-        return Err(
-            "its secretKey is encrypted: export it from gauthCredentialRepository/export"
-                .to_owned(),
-        );
+        bail!("its secretKey is encrypted: export it from gauthCredentialRepository/export");
     }
-    TotpSecret::from_base32(secret).map_err(|error| format!("its secretKey {error}"))?;
+    TotpSecret::from_base32(secret).map_err(|error| anyhow!("its secretKey {error}"))?;
     let since = parse_java_time(&device["registrationDate"]);
     Ok(json!({ "name": trimmed_str(&device["name"]), "since": since, "secret": secret }))
 }
 
 /// Converts a security key to the format of the import API.
-fn convert_security_key(device: &Value) -> Result<Value, String> {
+fn convert_security_key(device: &Value) -> anyhow::Result<Value> {
     let exported = &device["credential"];
     let handle = URL_SAFE_NO_PAD.decode(trimmed_str(&device["userIdentity"]["id"]));
     let handle = handle
         .ok()
         .filter(|handle| (1..=MAX_USER_HANDLE_BYTES).contains(&handle.len()))
-        .ok_or("its userIdentity.id cannot be read")?;
+        .context("its userIdentity.id cannot be read")?;
     let credential = json!({
         "id": exported["credentialId"],
         "public_key": exported["publicKeyCose"],
         "sign_count": exported["signatureCount"].as_u64().unwrap_or_default(),
     });
     let credential: WebauthnCredential = serde_json::from_value(credential)
-        .map_err(|_| "its credentialId, publicKeyCose or signatureCount cannot be read")?;
-    credential.validate().map_err(|error| error.to_string())?;
+        .context("its credentialId, publicKeyCose or signatureCount cannot be read")?;
+    credential.validate()?;
     Ok(json!({
         "name": trimmed_str(&device["credentialNickname"]),
         "since": parse_java_time(&device["registrationTime"]),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::{anyhow, bail};
 use toml::{Table, Value};
 
 use super::convert::PropertyOutcome;
@@ -202,9 +203,9 @@ impl RepositoryDraft {
         kind: RepositoryKind,
         number: usize,
         options: &RepositoryOptions,
-    ) -> Result<Table, String> {
+    ) -> anyhow::Result<Table> {
         if self.is_inactive {
-            return Err("it is not active".to_owned());
+            bail!("it is not active");
         }
         let text = |value: &str| Value::String(value.to_owned());
         let mut table = Table::new();
@@ -219,8 +220,7 @@ impl RepositoryDraft {
             }
             RepositoryKind::Jdbc => {
                 let field = |name: &str| self.fields.get(name).map(String::as_str);
-                let jdbc = JdbcUrl::parse(field("url").unwrap_or_default(), field("user"));
-                let jdbc = jdbc.map_err(|error| error.to_string())?;
+                let jdbc = JdbcUrl::parse(field("url").unwrap_or_default(), field("user"))?;
                 if jdbc.is_plain() {
                     set("tls", false.into());
                 }
@@ -360,7 +360,7 @@ pub(super) fn import(
                 "merger is NONE, so the attributes of this repository are not used",
             ),
             Ok(value) => repository.set_field(kind, number, field, property, value.trim()),
-            Err(reason) => FieldMapping::Manual(reason),
+            Err(error) => FieldMapping::Manual(error.to_string()),
         };
         if let FieldMapping::Set(..) | FieldMapping::NeedsReview(..) = mapping {
             repository.lines.push(property.line);
@@ -391,7 +391,7 @@ pub(super) fn import(
                     AttributeSources::from_toml(&Value::Array(tables.clone()), "".as_ref());
                 result.map_err(|error| {
                     tables.pop();
-                    error.0.unwrap_or_default()
+                    anyhow!(error.0.unwrap_or_default())
                 })
             });
         if let Err(reason) = result {

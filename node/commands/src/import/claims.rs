@@ -27,7 +27,7 @@ pub(super) fn import(
                 continue;
             };
             let part = match placeholders.resolve(&property.value) {
-                Err(reason) => FieldMapping::Manual(reason),
+                Err(error) => FieldMapping::Manual(error.to_string()),
                 Ok(value) if value.trim().is_empty() => FieldMapping::NotNeeded("not set"),
                 Ok(value) if let Some(reason) = find_mapping_error(key, name, &value) => {
                     FieldMapping::Manual(reason.to_string())

@@ -117,7 +117,7 @@ pub(super) fn import(
                     .insert(field.to_owned(), value.trim().to_owned());
                 map_field(field, value.trim(), &file)
             }
-            Err(reason) => FieldMapping::Manual(reason),
+            Err(error) => FieldMapping::Manual(error.to_string()),
         };
         let critical_fields = ["passwordencoder", "fielddisabled", "fieldexpired"];
         if matches!(mapping, FieldMapping::Manual(_))

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::bail;
 use castor_ldap::filter::FilterTemplate;
 use castor_ldap::{LdapServer, TlsMode};
 use toml::{Table, Value};
@@ -11,7 +12,7 @@ use toml::{Table, Value};
 use super::convert::{ImportStatus, PropertyOutcome};
 use super::properties::{Placeholders, Property};
 use super::transformation;
-use super::values::parse_bool;
+use super::values::{ValueError, parse_bool};
 use castor_config::DirectoryConfigs;
 use castor_config::value::SettingValue as _;
 
@@ -20,10 +21,6 @@ pub(super) fn password_file(name: &str) -> String {
     format!("/etc/castor/{name}-password")
 }
 
-/// The note for a value that only Apereo CAS can decrypt.
-pub(super) const ENCRYPTED_NOTE: &str =
-    "is encrypted for Apereo CAS: replace it with the plain value, and import the file again";
-
 /// Maps an encrypted value of a directory or database. For a password, the note points to
 /// `password_file`.
 pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
@@ -31,7 +28,7 @@ pub(super) fn map_encrypted(field: &str, password_file: &str) -> FieldMapping {
         "bindcredential" | "password" => {
             format!("is encrypted for Apereo CAS: write the plain password into {password_file}")
         }
-        _ => ENCRYPTED_NOTE.to_owned(),
+        _ => ValueError::Encrypted.to_string(),
     })
 }
 
@@ -390,7 +387,7 @@ impl DirectoryDraft {
         &mut self,
         earlier: &[Value],
         outcomes: &mut [PropertyOutcome],
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let find_error = |table: &Table| {
             let tables: Vec<Value> = earlier
                 .iter()
@@ -411,7 +408,7 @@ impl DirectoryDraft {
             .partition(|(key, _)| is_needed(key));
         let mut kept = Table::from_iter(needed);
         if let Some(reason) = find_error(&kept) {
-            return Err(reason);
+            bail!(reason);
         }
         for (key, value) in others {
             let mut next = kept.clone();
@@ -507,7 +504,7 @@ pub(super) fn import(
                 )
             }
             Ok(value) => map_field(field, value.trim(), &password_file(&name_of(number))),
-            Err(reason) => FieldMapping::Manual(reason),
+            Err(error) => FieldMapping::Manual(error.to_string()),
         };
         if let FieldMapping::Set(key, value) = &mapping {
             let directory = directories.entry(number).or_default();

@@ -94,7 +94,9 @@ pub(super) fn import(
         let settings = settings.chain(public_url.map(|url| ("http.public_url", url)));
         if first.blockers.is_empty() {
             let text = render_settings(settings, |_| String::new());
-            first.blockers.extend(validate_toml(&text).err());
+            if let Err(error) = validate_toml(&text) {
+                first.blockers.push(error.to_string());
+            }
         }
         if !first.blockers.is_empty() {
             let note = format!("Duo is not imported: {}", first.blockers.join("; "));

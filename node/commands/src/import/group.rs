@@ -6,8 +6,8 @@
 use toml::Value;
 
 use super::convert::{ImportStatus, PropertyOutcome};
-use super::directories::ENCRYPTED_NOTE;
 use super::properties::{Placeholders, Property};
+use super::values::ValueError;
 
 /// Classifies a field that has no corresponding setting.
 #[derive(Clone, Copy)]
@@ -34,7 +34,7 @@ pub(super) struct GroupField {
     pub(super) original_name: String,
     line: usize,
     /// The value, or why it cannot be read.
-    value: Result<String, String>,
+    value: Result<String, ValueError>,
     result: Option<(ImportStatus, String)>,
 }
 
@@ -50,10 +50,12 @@ impl PropertyGroup {
     pub(super) fn add(&mut self, name: &str, property: &Property, placeholders: &Placeholders<'_>) {
         let value = placeholders.resolve(&property.value).and_then(|value| {
             let mut text = value.chars().chain(property.name.chars());
-            match value.starts_with("{c") {
-                true => Err(ENCRYPTED_NOTE.to_owned()),
-                false if text.any(char::is_control) => Err("has a control character".to_owned()),
-                false => Ok(value),
+            if value.starts_with("{c") {
+                Err(ValueError::Encrypted)
+            } else if text.any(char::is_control) {
+                Err(ValueError::ControlCharacter)
+            } else {
+                Ok(value)
             }
         });
         self.fields.push(GroupField {
@@ -100,12 +102,12 @@ impl PropertyGroup {
         let field = self.fields.iter().find(|field| field.name == name)?;
         match field.value.clone() {
             Ok(value) => Some(value).filter(|value| !value.is_empty()),
-            Err(note) => {
+            Err(error) => {
                 let blocker = format!("line {} cannot be read", field.line);
                 if !self.blockers.contains(&blocker) {
                     self.blockers.push(blocker);
                 }
-                self.mark_manual(name, note);
+                self.mark_manual(name, error.to_string());
                 None
             }
         }

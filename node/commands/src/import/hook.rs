@@ -147,9 +147,9 @@ fn convert_group(
     if group.blockers.is_empty() {
         let settings = keys.iter().map(|(key, value)| (*key, value));
         let settings = settings.chain(public_url.map(|url| ("http.public_url", url)));
-        group
-            .blockers
-            .extend(validate_toml(&render_settings(settings, |_| String::new())).err());
+        if let Err(error) = validate_toml(&render_settings(settings, |_| String::new())) {
+            group.blockers.push(error.to_string());
+        }
     }
     if !group.blockers.is_empty() {
         return SettingList::new();

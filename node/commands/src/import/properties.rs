@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::values::ValueError;
 use castor_util::text::{TextDecodeError, decode};
 
 const MAX_PLACEHOLDER_DEPTH: usize = 8;
@@ -231,23 +232,23 @@ impl<'a> Placeholders<'a> {
     /// # Errors
     ///
     /// Fails if a placeholder is unclosed or not defined in the file, or if a limit is exceeded.
-    pub(super) fn resolve(&self, value: &str) -> Result<String, String> {
+    pub(super) fn resolve(&self, value: &str) -> Result<String, ValueError> {
         let mut budget = MAX_EXPANSIONS;
         let text = self.expand(value, MAX_PLACEHOLDER_DEPTH, &mut budget)?;
         Ok(text.trim().to_owned())
     }
 
-    fn expand(&self, value: &str, depth: usize, budget: &mut usize) -> Result<String, String> {
+    fn expand(&self, value: &str, depth: usize, budget: &mut usize) -> Result<String, ValueError> {
         let mut out = String::new();
         let mut rest = value;
         while let Some((before, after)) = rest.split_once("${") {
             let (Some(depth), Some(remaining)) = (depth.checked_sub(1), budget.checked_sub(1))
             else {
-                return Err("its placeholders are circular or nested too deeply".to_owned());
+                return Err(ValueError::PlaceholderLimit);
             };
             *budget = remaining;
             out.push_str(before);
-            let end = find_closing_brace(after).ok_or("a placeholder is not closed")?;
+            let end = find_closing_brace(after).ok_or(ValueError::UnclosedPlaceholder)?;
             let inner = after.get(..end).unwrap_or_default();
             rest = after.get(end + 1..).unwrap_or_default();
             let (name, default) = match inner.split_once(':') {
@@ -256,10 +257,10 @@ impl<'a> Placeholders<'a> {
             };
             let replacement = self.0.get(&canonical(name)).copied().or(default);
             let replacement =
-                replacement.ok_or_else(|| format!("${{{name}}} is set outside this file"))?;
+                replacement.ok_or_else(|| ValueError::UndefinedPlaceholder(name.to_owned()))?;
             out.push_str(&self.expand(replacement, depth, budget)?);
             if out.len() > MAX_VALUE_BYTES {
-                return Err("it is too long".to_owned());
+                return Err(ValueError::TooLong);
             }
         }
         out.push_str(rest);

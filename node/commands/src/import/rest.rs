@@ -59,7 +59,7 @@ enum RestImportError {
     )]
     InsecureUrl,
     #[error("{0}")]
-    RefusedByLoader(String),
+    RefusedByLoader(anyhow::Error),
 }
 
 /// Returns the URL of the first service that is compatible with the other imported `settings`.

@@ -1,5 +1,6 @@
 //! The import rules for authentication, MFA and the SAML 2 IdP.
 
+use anyhow::bail;
 use toml::Value;
 
 use super::rules::ImportRule;
@@ -364,10 +365,9 @@ fn global_mfa_provider(value: &str) -> MappingResult {
         return Ok(Vec::new());
     }
     if providers.any(|provider| Factor::parse(provider).is_none() && !provider.contains("duo")) {
-        return Err(
+        bail!(
             "Castor supports TOTP (mfa-gauth), security keys (mfa-webauthn) and Duo (mfa-duo); \
              factors.demanded_of = [\"*\"] requires MFA for all users"
-                .to_owned(),
         );
     }
     Ok(vec![(

@@ -44,7 +44,7 @@ pub(super) fn import(
             continue;
         };
         let mapping = match placeholders.resolve(&property.value) {
-            Err(reason) => FieldMapping::Manual(reason),
+            Err(error) => FieldMapping::Manual(error.to_string()),
             Ok(value) if value.is_empty() => FieldMapping::NotNeeded("not set"),
             Ok(value) => match field {
                 "pattern" => match stripped_domains(&value) {

@@ -1,5 +1,6 @@
 //! Converts the values of Apereo CAS properties to Castor settings.
 
+use anyhow::bail;
 use castor_url::Url;
 use toml::Value;
 
@@ -7,17 +8,42 @@ use toml::Value;
 pub(super) type SettingList = Vec<(&'static str, Value)>;
 
 /// The settings for a value, or why Castor has no equivalent.
-pub(super) type MappingResult = Result<SettingList, String>;
+pub(super) type MappingResult = anyhow::Result<SettingList>;
+
+/// Why the value of a property cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("its placeholders are circular or nested too deeply")]
+    PlaceholderLimit,
+    #[error("a placeholder is not closed")]
+    UnclosedPlaceholder,
+    #[error("${{{0}}} is set outside this file")]
+    UndefinedPlaceholder(String),
+    #[error("it is too long")]
+    TooLong,
+    #[error(
+        "is encrypted for Apereo CAS: replace it with the plain value, and import the file again"
+    )]
+    Encrypted,
+    #[error("has a control character")]
+    ControlCharacter,
+    #[error("is not true or false")]
+    NotBoolean,
+    #[error("is not a duration")]
+    NotDuration,
+    #[error("means no limit, and Castor needs one")]
+    Unlimited,
+}
 
 pub(super) fn string_setting(key: &'static str, value: impl Into<String>) -> SettingList {
     vec![(key, Value::String(value.into()))]
 }
 
-pub(super) fn parse_bool(value: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(value: &str) -> Result<bool, ValueError> {
     match value.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err("is not true or false".to_owned()),
+        _ => Err(ValueError::NotBoolean),
     }
 }
 
@@ -29,35 +55,32 @@ pub(super) fn bypass_approval(value: &str) -> MappingResult {
 }
 
 /// Parses `PT8H`, `P14D`, Spring's `8h`, or a bare number of `unit_ms`.
-pub(super) fn parse_duration_ms(value: &str, unit_ms: u64) -> Result<u64, String> {
-    let invalid = || "is not a duration".to_owned();
+pub(super) fn parse_duration_ms(value: &str, unit_ms: u64) -> Result<u64, ValueError> {
     if let Ok(number) = value.parse::<i64>() {
-        let number = u64::try_from(number).map_err(|_| unlimited_error())?;
-        return number.checked_mul(unit_ms).ok_or_else(invalid);
+        let number = u64::try_from(number).map_err(|_| ValueError::Unlimited)?;
+        return number.checked_mul(unit_ms).ok_or(ValueError::NotDuration);
     }
     let upper = value.to_ascii_uppercase();
     if matches!(upper.as_str(), "INFINITE" | "NEVER") {
-        return Err(unlimited_error());
+        return Err(ValueError::Unlimited);
     }
     if let Some(iso) = upper.strip_prefix('P') {
-        return parse_iso_duration(iso).ok_or_else(invalid);
+        return parse_iso_duration(iso).ok_or(ValueError::NotDuration);
     }
     let digits = upper.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = upper.split_at_checked(digits).ok_or_else(invalid)?;
+    let (number, unit) = upper
+        .split_at_checked(digits)
+        .ok_or(ValueError::NotDuration)?;
     let unit = match unit.trim() {
         "MS" => 1,
         "S" => 1_000,
         "M" => 60_000,
         "H" => 3_600_000,
         "D" => 86_400_000,
-        _ => return Err(invalid()),
+        _ => return Err(ValueError::NotDuration),
     };
-    let number: u64 = number.parse().map_err(|_| invalid())?;
-    number.checked_mul(unit).ok_or_else(invalid)
-}
-
-fn unlimited_error() -> String {
-    "means no limit, and Castor needs one".to_owned()
+    let number: u64 = number.parse().map_err(|_| ValueError::NotDuration)?;
+    number.checked_mul(unit).ok_or(ValueError::NotDuration)
 }
 
 /// Parses the part of an ISO 8601 duration after the `P`, into milliseconds.
@@ -109,7 +132,7 @@ pub(super) fn format_duration(ms: u64) -> String {
 /// Maps a lifetime that is given in seconds or as a duration.
 fn lifetime(key: &'static str, value: &str) -> MappingResult {
     match parse_duration_ms(value, 1000)? {
-        0 => Err(unlimited_error()),
+        0 => bail!(ValueError::Unlimited),
         ms => Ok(string_setting(key, format_duration(ms))),
     }
 }
@@ -175,8 +198,8 @@ pub(super) fn throttle_threshold(value: &str) -> MappingResult {
     match value.parse::<i64>() {
         Ok(..=0) => Ok(vec![("authn.throttle.enabled", false.into())]),
         Ok(failures @ 1..=1000) => Ok(vec![("authn.throttle.user_failures", failures.into())]),
-        Ok(_) => Err("is more than 1000 failures".to_owned()),
-        Err(_) => Err("is not a number".to_owned()),
+        Ok(_) => bail!("is more than 1000 failures"),
+        Err(_) => bail!("is not a number"),
     }
 }
 
@@ -193,8 +216,8 @@ pub(super) fn throttle_range(value: &str) -> MappingResult {
             }
             Ok(settings)
         }
-        Ok(_) => Err("is longer than 1h, the maximum of authn.throttle.window".to_owned()),
-        Err(_) => Err("is not a number".to_owned()),
+        Ok(_) => bail!("is longer than 1h, the maximum of authn.throttle.window"),
+        Err(_) => bail!("is not a number"),
     }
 }
 
@@ -206,7 +229,7 @@ pub(super) fn throttle_lockout(value: &str) -> MappingResult {
             "authn.throttle.max_delay",
             format_duration(ms),
         )),
-        _ => Err("is not between 5s and 15m; set authn.throttle.max_delay".to_owned()),
+        _ => bail!("is not between 5s and 15m; set authn.throttle.max_delay"),
     }
 }
 
@@ -247,7 +270,7 @@ pub(super) fn same_site(value: &str) -> MappingResult {
     match value.to_ascii_lowercase().as_str() {
         "" | "none" => Ok(string_setting("web.cookie.same_site", "none")),
         policy @ ("lax" | "strict") => Ok(string_setting("web.cookie.same_site", policy)),
-        _ => Err("must be none, lax or strict in Castor".to_owned()),
+        _ => bail!("must be none, lax or strict in Castor"),
     }
 }
 
@@ -256,12 +279,10 @@ pub(super) fn services_folder(value: &str) -> MappingResult {
     // `file:///etc` and `file:/etc` name the same folder.
     let path = format!("/{}", path.trim_start_matches('/'));
     if value.contains("classpath:") || path == "/" {
-        return Err(
-            "is inside Apereo's archive: copy the files and set services.folder".to_owned(),
-        );
+        bail!("is inside Apereo's archive: copy the files and set services.folder");
     }
     if !value.starts_with("file:") && !value.starts_with('/') {
-        return Err("is not a folder on this machine; set services.folder".to_owned());
+        bail!("is not a folder on this machine; set services.folder");
     }
     Ok(string_setting("services.folder", path))
 }
@@ -269,7 +290,7 @@ pub(super) fn services_folder(value: &str) -> MappingResult {
 pub(super) fn port(value: &str) -> MappingResult {
     match value.parse::<u16>() {
         Ok(port) if port > 0 => Ok(string_setting("http.listen", format!("127.0.0.1:{port}"))),
-        _ => Err("is not a fixed port".to_owned()),
+        _ => bail!("is not a fixed port"),
     }
 }
 
@@ -315,11 +336,11 @@ pub(super) fn default_released_attributes(value: &str) -> MappingResult {
         .collect();
     match names.as_slice() {
         [] => Ok(Vec::new()),
-        names => Err(format!(
+        names => bail!(
             "Apereo CAS releases {} to every service: add that to the attributeReleasePolicy of \
              each service definition",
             names.join(", ")
-        )),
+        ),
     }
 }
 

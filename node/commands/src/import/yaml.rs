@@ -1,5 +1,7 @@
 //! Flattens YAML configuration to properties, as Spring does.
 
+use anyhow::anyhow;
+
 use super::properties::Property;
 use castor_services::json::{JsonError, JsonNode, JsonValue};
 use castor_services::yaml::parse_documents;
@@ -10,7 +12,7 @@ use castor_util::text::look_alike_hint;
 /// # Errors
 ///
 /// Returns the line and reason of the first syntax error.
-pub(super) fn parse(text: &str) -> Result<Vec<Property>, String> {
+pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Property>> {
     let mut properties = Vec::new();
     let result = parse_documents(text).and_then(|documents| {
         let mut documents = documents.iter();
@@ -25,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, String> {
                     .nth(number.saturating_sub(1))
                     .unwrap_or_default(),
             );
-            format!("line {line}: {message}{hint}")
+            anyhow!("line {line}: {message}{hint}")
         })
 }
 

@@ -110,9 +110,9 @@ pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     Ok(())
 }
 
-pub(super) fn attribute(name: &str) -> Result<String, String> {
+pub(super) fn attribute(name: &str) -> anyhow::Result<String> {
     match name.trim() {
-        "" => Err("an attribute has no name: write them as in mail,displayName".to_owned()),
+        "" => bail!("an attribute has no name: write them as in mail,displayName"),
         name => Ok(name.to_owned()),
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the `shibpid` table of a Shibboleth IdP, as exported by MySQL, PostgreSQL or a
 //! spreadsheet.
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use zeroize::Zeroizing;
 
 use crate::csv_rows::{self, CsvRow};
@@ -55,7 +55,7 @@ pub(super) struct ShibpidRow {
 /// Fails if the text is not an export of this table.
 pub(super) fn parse_rows(
     text: &str,
-) -> anyhow::Result<impl Iterator<Item = (usize, Result<ShibpidRow, String>)>> {
+) -> anyhow::Result<impl Iterator<Item = (usize, anyhow::Result<ShibpidRow>)>> {
     let mut rows = csv_rows::parse(text)?.peekable();
     let header = rows.peek().map(|row| row.cells.clone()).unwrap_or_default();
     let index = |column: &str| {
@@ -90,7 +90,7 @@ pub(super) fn parse_rows(
         let entry = if row.len() == width {
             Ok(parse_row(&row, indexes))
         } else {
-            Err(format!(
+            Err(anyhow!(
                 "it has {} columns, and the first line has {width}",
                 row.len()
             ))
@@ -171,7 +171,7 @@ pub(super) fn is_mangled(id: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn parse_all(text: &str) -> Vec<(usize, Result<ShibpidRow, String>)> {
+    fn parse_all(text: &str) -> Vec<(usize, anyhow::Result<ShibpidRow>)> {
         parse_rows(text).unwrap().collect()
     }
 
@@ -215,7 +215,7 @@ mod tests {
             let rows = parse_all(&text);
             assert_eq!(rows.len(), 1, "{text}");
             assert_eq!(rows[0].0, line, "{text}");
-            assert_eq!(rows[0].1.as_ref(), Ok(&expected), "{text}");
+            assert_eq!(rows[0].1.as_ref().unwrap(), &expected, "{text}");
         }
     }
 
@@ -242,8 +242,8 @@ mod tests {
         );
         assert_eq!((short[0].0, short[1].0), (2, 4));
         assert_eq!(
-            short[0].1,
-            Err("it has 2 columns, and the first line has 6".to_owned())
+            short[0].1.as_ref().unwrap_err().to_string(),
+            "it has 2 columns, and the first line has 6"
         );
         assert!(short[1].1.is_ok());
         assert!(parse_rows("1,2,3,4,5,6,7,8\n\"").is_err());

@@ -49,7 +49,7 @@ pub(super) fn load_services(
     let ids: HashSet<String> = stored.iter().map(|document| document.key.clone()).collect();
     let copies_dir = config.node.state_folder.join(BACKUP_FOLDER);
     let loaded = load_with_backup(folder, &copies_dir, stored);
-    let (loaded, missing) = loaded.map_err(|error| CommandError::Usage(error.to_string()))?;
+    let (loaded, missing) = loaded.map_err(CommandError::usage)?;
     match missing {
         Ok(missing) => {
             if let Some(message) = missing_files_warning(&missing, folder) {

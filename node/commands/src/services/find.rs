@@ -48,8 +48,7 @@ pub(super) struct FindArgs {
 }
 
 pub(super) fn run(args: &FindArgs) -> CommandResult {
-    let loaded = config::load(&args.source.clone().into_sources())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(&args.source.clone().into_sources()).map_err(CommandError::usage)?;
     let config = &loaded.config;
     let user = args.user.as_deref();
     let load_user = || {
@@ -67,7 +66,7 @@ pub(super) fn run(args: &FindArgs) -> CommandResult {
         find_by_entity_id(config, &args.url, load_user()?)?
     } else {
         let url = ServiceUrl::parse(&args.url);
-        let url = url.map_err(|error| CommandError::Usage(error.to_string()))?;
+        let url = url.map_err(CommandError::usage)?;
         find_by_url(config, &url, load_user()?)?
     };
     if args.json {

@@ -159,8 +159,7 @@ pub(super) fn run(args: &ServicesArgs) -> CommandResult {
 }
 
 fn list(source: &ConfigSourceArgs, socket: Option<PathBuf>, json: bool) -> CommandResult {
-    let loaded = config::load(&source.clone().into_sources())
-        .map_err(|error| CommandError::Usage(error.to_string()))?;
+    let loaded = config::load(&source.clone().into_sources()).map_err(CommandError::usage)?;
     let mut services = effective::load_services(&loaded.config, socket)?;
     let problems = std::mem::take(&mut services.problems);
     let snapshot = services.into_snapshot();

@@ -140,7 +140,7 @@ fn read_export(path: &Path) -> anyhow::Result<NodeExport> {
 
 fn run_write(args: &SetupWriteArgs, clock: &Clock, rng: &Rng) -> CommandResult {
     let now_ms = clock.wall_ms();
-    let plan = SetupPlan::read(&args.plan, now_ms).map_err(CommandError::Usage)?;
+    let plan = SetupPlan::read(&args.plan, now_ms).map_err(CommandError::usage)?;
     let dir = match &args.dir {
         Some(dir) => dir.clone(),
         None => args.plan.with_extension(""),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, bail};
 use castor_proto::ids::{NodeName, ZoneName};
 use castor_proto::limits::MAX_NODES;
 use castor_proto::voters::VoterSet;
@@ -47,16 +48,16 @@ impl SetupPlan {
     /// # Errors
     ///
     /// Returns all errors, one per line.
-    pub(super) fn read(file: &Path, now_ms: u64) -> Result<Self, String> {
+    pub(super) fn read(file: &Path, now_ms: u64) -> anyhow::Result<Self> {
         let file_name = file.display();
         let text = castor_config::source::read_bounded(file).map_err(|error| {
-            format!("{file_name}: cannot be read: {error}; `castor setup plan > {file_name}` creates one")
+            anyhow!("{file_name}: cannot be read: {error}; `castor setup plan > {file_name}` creates one")
         })?;
         let table: Table = toml::from_str(&text).map_err(|error| {
             let line = error
                 .span()
                 .map_or(0, |span| text[..span.start].matches('\n').count() + 1);
-            format!("{file_name}:{line}: {}", error.message())
+            anyhow!("{file_name}:{line}: {}", error.message())
         })?;
         let mut parser = PlanParser {
             table,
@@ -71,7 +72,7 @@ impl SetupPlan {
                     .problems
                     .iter()
                     .map(|message| format!("{file_name}: {message}"));
-                Err(lines.collect::<Vec<_>>().join("\n"))
+                bail!(lines.collect::<Vec<_>>().join("\n"))
             }
         }
     }
@@ -382,7 +383,7 @@ mod tests {
 
     const NOW_MS: u64 = 1_795_000_000_000;
 
-    fn read_plan(text: &str) -> Result<SetupPlan, String> {
+    fn read_plan(text: &str) -> anyhow::Result<SetupPlan> {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cluster.toml");
         std::fs::write(&file, text).unwrap();
@@ -412,6 +413,7 @@ mod tests {
         assert!(
             with_nodes(31)
                 .unwrap_err()
+                .to_string()
                 .contains("a cluster has 1 to 30")
         );
     }
@@ -469,10 +471,10 @@ mod tests {
         ] {
             let text = PLAN_TEMPLATE.replacen(from, to, 1);
             assert_ne!(text, PLAN_TEMPLATE, "{from}");
-            let error = read_plan(&text).unwrap_err();
+            let error = read_plan(&text).unwrap_err().to_string();
             assert!(error.contains(expected), "{expected} is not in {error}");
         }
-        let errors = read_plan("").unwrap_err();
+        let errors = read_plan("").unwrap_err().to_string();
         assert_eq!(errors.lines().count(), 6, "{errors}");
     }
 }

@@ -18,7 +18,6 @@ use toml_edit::{Array, DocumentMut, Item, value};
 
 use super::format::{JoinToken, TokenIdentity};
 use super::{CONFIG_FILE_NAME, generation, read_if_present, read_without_secrets};
-use crate::pki::node_name;
 use crate::renewal::split_certificates;
 use crate::{CommandError, CommandResult, print, print_json};
 
@@ -42,7 +41,7 @@ pub(crate) struct JoinArgs {
     token_file: PathBuf,
     /// Node name. Defaults to node.name in the configuration file, the node of the token, or the
     /// host name.
-    #[arg(long, value_name = "NODE", value_parser = node_name, env = "CASTOR_NODE__NAME")]
+    #[arg(long, value_name = "NODE", value_parser = NodeName::parse, env = "CASTOR_NODE__NAME")]
     name: Option<NodeName>,
     /// Refuses a token of a cluster with another name.
     #[arg(long, value_name = "NAME", env = "CASTOR_CLUSTER__NAME")]

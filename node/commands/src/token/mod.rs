@@ -29,7 +29,7 @@ use castor_util::files::{self, PRIVATE, PUBLIC};
 use clap::{Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::pki::{ca_cluster_name, node_name, read_ca};
+use super::pki::{ca_cluster_name, read_ca};
 use super::renewal::split_certificates;
 use super::setup::secrets::{CA_VALIDITY_DAYS, NODE_VALIDITY_DAYS, generate_keyring};
 use super::{CommandError, CommandResult, print, print_stderr};
@@ -97,7 +97,7 @@ struct NewTokenArgs {
     #[arg(long, value_name = "FILE", group = "existing", requires = "node")]
     token_file: Option<PathBuf>,
     /// Creates a token for this node alone. It contains the node's certificate, and no CA key.
-    #[arg(long, value_name = "NODE", value_parser = node_name, requires = "existing")]
+    #[arg(long, value_name = "NODE", value_parser = NodeName::parse, requires = "existing")]
     node: Option<NodeName>,
     /// Address of a node, for cluster.seeds of joining hosts. Can be repeated.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_seed)]
@@ -125,10 +125,10 @@ struct UpdateTokenArgs {
     dir: Option<PathBuf>,
 }
 
-fn parse_seed(text: &str) -> Result<String, String> {
+fn parse_seed(text: &str) -> anyhow::Result<String> {
     let seed = HostPort::from_toml(&text.into(), Path::new(""));
     seed.map(|seed| seed.to_string())
-        .map_err(|_| format!("expected {}", HostPort::EXPECTED))
+        .map_err(|_| anyhow!("expected {}", HostPort::EXPECTED))
 }
 
 pub(super) fn run(args: &TokenArgs) -> CommandResult {
@@ -165,7 +165,7 @@ fn create(args: &NewTokenArgs, now: u64, rng: &Rng) -> Result<JoinToken, Command
         }
         (None, ..) => {
             let token = create_signing(&args.cluster, &generate_keyring(now, rng)?, now, rng);
-            token.map_err(|error| CommandError::Usage(error.to_string()))?
+            token.map_err(CommandError::usage)?
         }
     };
     set_contents(token, &args.seed, files)
@@ -416,7 +416,7 @@ fn read_token(file: &Path) -> Result<JoinToken, CommandError> {
             .context("cannot read the token")?
     };
     let text = castor_util::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
-    JoinToken::parse(&Zeroizing::new(text)).map_err(|error| CommandError::Usage(error.to_string()))
+    JoinToken::parse(&Zeroizing::new(text)).map_err(CommandError::usage)
 }
 
 fn read_without_secrets(file: &Path) -> Result<JoinToken, CommandError> {

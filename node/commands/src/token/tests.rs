@@ -80,7 +80,7 @@ fn single_node_token_carries_no_other_credentials() {
         panic!("a signing token")
     };
     let other = signing
-        .credential_for(&node_name("cas1").unwrap(), None, NOW)
+        .credential_for(&NodeName::parse("cas1").unwrap(), None, NOW)
         .unwrap();
     let https_key = rcgen::KeyPair::generate().unwrap().serialize_pem();
     let (common, token_file) = (
@@ -120,7 +120,7 @@ fn single_node_token_carries_no_other_credentials() {
         for files in [Some(common.path().to_owned()), None] {
             let args = NewTokenArgs {
                 token_file: Some(token_file.path().to_owned()),
-                node: node_name("cas4").ok(),
+                node: NodeName::parse("cas4").ok(),
                 files,
                 ..new_args()
             };

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use anyhow::{Context as _, anyhow, bail};
 use castor_factors::totp::TotpSecret;
 use zeroize::Zeroizing;
 
-use super::seed_file::{LabeledToken, RawTokenFields};
+use super::seed_file::{HotpUnsupportedError, LabeledToken, RawTokenFields};
 use crate::csv_rows;
 use crate::table::sanitize;
 use castor_api::tokens::NewHardwareToken;
@@ -157,8 +158,8 @@ const COLUMN_NAMES: [(TokenColumn, &[&str]); 7] = [
 /// # Errors
 ///
 /// Fails if the text is not a table of tokens.
-pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledToken>, String> {
-    let rows = csv_rows::parse(text).map_err(|error| error.to_string())?;
+pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> anyhow::Result<Vec<LabeledToken>> {
+    let rows = csv_rows::parse(text)?;
     let mut rows: Vec<csv_rows::CsvRow> = rows.collect();
     for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
         // Spreadsheets mark a number as text with `="0123"` or `'0123`.
@@ -206,24 +207,25 @@ pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledTo
             .iter()
             .map(|index| format!("column {} has no heading, and is not used", index + 1)),
     );
-    match tokens.iter().any(|(_, token)| token.is_ok()) || header.is_some() {
-        true => Ok(tokens),
-        false if tokens.is_empty() => Err("is empty".to_owned()),
-        false
-            if tokens
-                .iter()
-                .all(|(_, token)| !token.as_ref().is_err_and(|reason| reason.contains("HOTP"))) =>
-        {
-            let reason = tokens.iter().find_map(|(name, token)| {
-                let reason = token.as_ref().err()?;
-                Some(format!("{name}: {reason}"))
-            });
-            Err(format!(
-                "has no token: each row needs the serial number and the secret, in hexadecimal digits or Base32 ({})",
-                reason.unwrap_or_default()
-            ))
-        }
-        false => Ok(tokens),
+    if header.is_none() {
+        ensure_token_table(&tokens)?;
+    }
+    Ok(tokens)
+}
+
+/// Fails unless at least one row describes a token, even an unsupported HOTP token.
+fn ensure_token_table(tokens: &[LabeledToken]) -> anyhow::Result<()> {
+    let has_token = tokens.iter().any(|(_, token)| match token {
+        Ok(_) => true,
+        Err(error) => error.is::<HotpUnsupportedError>(),
+    });
+    match tokens.first() {
+        None => bail!("is empty"),
+        Some((name, Err(reason))) if !has_token => bail!(
+            "has no token: each row needs the serial number and the secret, in hexadecimal digits \
+             or Base32 ({name}: {reason})"
+        ),
+        Some(_) => Ok(()),
     }
 }
 
@@ -231,7 +233,7 @@ pub(super) fn parse(text: &str, notes: &mut Vec<String>) -> Result<Vec<LabeledTo
 fn parse_row<'a>(
     row: &'a [Zeroizing<String>],
     columns: &[Option<TokenColumn>],
-) -> (&'a str, Result<NewHardwareToken, String>) {
+) -> (&'a str, anyhow::Result<NewHardwareToken>) {
     let cell = |column: TokenColumn| {
         let index = columns.iter().position(|other| *other == Some(column));
         index
@@ -248,8 +250,8 @@ fn parse_row<'a>(
         drift_steps: "",
     };
     let token = match fields.serial {
-        "" => Err("has no serial number".to_owned()),
-        serial if is_scientific_notation(serial) => Err(rounding_message("serial number")),
+        "" => Err(anyhow!("has no serial number")),
+        serial if is_scientific_notation(serial) => Err(rounding_error("serial number")),
         _ => fields.to_token(parse_secret(cell(TokenColumn::Secret))),
     };
     (fields.serial, token)
@@ -288,7 +290,7 @@ fn check_unused_columns(
     names: &[Zeroizing<String>],
     columns: &[Option<TokenColumn>],
     rows: &[&csv_rows::CsvRow],
-) -> Result<Vec<String>, String> {
+) -> anyhow::Result<Vec<String>> {
     let mut notes = Vec::new();
     for (index, (name, _)) in names
         .iter()
@@ -315,10 +317,10 @@ fn check_unused_columns(
                 .iter()
                 .any(|cell| !DEFAULT_VALUES.contains(&cell.as_str()))
         {
-            return Err(format!(
+            bail!(
                 "{name} is not recognized, but its values look like `{suggested}`: give it this \
                  heading, or remove it"
-            ));
+            );
         }
         if !cells.is_empty() {
             notes.push(format!("{name} is not used"));
@@ -336,7 +338,7 @@ fn find_unlabeled_cells(
     row: &[Zeroizing<String>],
     columns: &[Option<TokenColumn>],
     width: usize,
-) -> Result<Vec<usize>, String> {
+) -> anyhow::Result<Vec<usize>> {
     let column = |index: usize| columns.get(index).copied().flatten();
     let cells = row
         .iter()
@@ -351,10 +353,10 @@ fn find_unlabeled_cells(
     let mut ambiguous =
         cells.filter(|(index, _)| matches!(column(*index), None | Some(TokenColumn::Serial)));
     match ambiguous.find(|(_, cell)| cell.len() <= 4 && cell.parse::<u32>().is_ok()) {
-        Some((index, _)) if !unused.is_empty() => Err(format!(
+        Some((index, _)) if !unused.is_empty() => bail!(
             "the number in column {} has no clear meaning: give the columns headings, such as serial,secret,digits,period",
             index + 1
-        )),
+        ),
         _ => Ok(unused),
     }
 }
@@ -415,14 +417,14 @@ fn is_scientific_notation(text: &str) -> bool {
         && is_number(exponent)
 }
 
-fn rounding_message(field: &str) -> String {
-    format!("a spreadsheet has rounded the {field}: use the file as the vendor sent it")
+fn rounding_error(field: &str) -> anyhow::Error {
+    anyhow!("a spreadsheet has rounded the {field}: use the file as the vendor sent it")
 }
 
 /// Parses a secret in hex or Base32.
-fn parse_secret(text: &str) -> Result<TotpSecret, String> {
+fn parse_secret(text: &str) -> anyhow::Result<TotpSecret> {
     if is_scientific_notation(text) {
-        return Err(rounding_message("secret"));
+        return Err(rounding_error("secret"));
     }
     let compact = text
         .chars()
@@ -430,16 +432,16 @@ fn parse_secret(text: &str) -> Result<TotpSecret, String> {
     let compact: Zeroizing<String> = Zeroizing::new(compact.collect());
     let digits = compact.strip_prefix("0x").unwrap_or(&compact);
     if digits.is_empty() {
-        return Err("has no secret".to_owned());
+        bail!("has no secret");
     }
     if !digits.chars().all(|c| c.is_ascii_hexdigit()) {
-        return TotpSecret::from_base32(&compact).map_err(|error| format!("the secret {error}"));
+        return TotpSecret::from_base32(&compact).map_err(|error| anyhow!("the secret {error}"));
     }
     let bytes = super::pskc::decode_hex(digits);
-    let bytes = bytes.ok_or(
+    let bytes = bytes.context(
         "the secret has an odd number of hexadecimal digits; a spreadsheet may have dropped a zero",
     )?;
-    TotpSecret::from_bytes(&bytes).map_err(|error| format!("the secret {error}"))
+    TotpSecret::from_bytes(&bytes).map_err(|error| anyhow!("the secret {error}"))
 }
 
 #[cfg(test)]
@@ -449,7 +451,7 @@ mod tests {
     const HEX: &str = "3132333435363738393031323334353637383930";
     const BASE32: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
 
-    fn parse(text: &str) -> Result<Vec<LabeledToken>, String> {
+    fn parse(text: &str) -> anyhow::Result<Vec<LabeledToken>> {
         super::parse(text, &mut Vec::new())
     }
 
@@ -523,7 +525,7 @@ mod tests {
             let tokens = parse(&text).unwrap();
             let (name, reason) = tokens
                 .into_iter()
-                .find_map(|(name, token)| Some((name, token.err()?)))
+                .find_map(|(name, token)| Some((name, token.err()?.to_string())))
                 .unwrap();
             assert!(reason.contains(expected), "{text}: {reason}");
             assert!(
@@ -535,7 +537,7 @@ mod tests {
             ("", "is empty"),
             ("Dear customer,\nhere are your tokens.", "has no token"),
         ] {
-            let reason = parse(text).err().unwrap();
+            let reason = parse(text).err().unwrap().to_string();
             assert!(reason.contains(expected), "{reason}");
         }
     }
@@ -561,7 +563,8 @@ mod tests {
         assert_eq!(notes, ["column 3 (Model) is not used"]);
         let reason = parse(&format!("serial,secret,Takt\nT1,{HEX},60\n"))
             .err()
-            .unwrap();
+            .unwrap()
+            .to_string();
         assert!(
             reason.contains("(Takt)") && reason.contains("`timestep`"),
             "{reason}"

@@ -229,7 +229,7 @@ fn read_first_line(path: &Path) -> Result<Zeroizing<String>, CommandError> {
 fn import(args: &ImportTokensArgs) -> CommandResult {
     let key = match (&args.key_file, &args.passphrase_file) {
         (Some(path), _) => {
-            TransportSecret::from_hex_key(&read_first_line(path)?).map_err(CommandError::Usage)?
+            TransportSecret::from_hex_key(&read_first_line(path)?).map_err(CommandError::usage)?
         }
         (None, Some(path)) => TransportSecret::Passphrase(read_first_line(path)?),
         (None, None) => TransportSecret::None,

@@ -6,6 +6,7 @@
 
 use std::num::NonZeroU32;
 
+use anyhow::{Context as _, anyhow, bail};
 use aws_lc_rs::cipher::{
     AES_128, AES_192, AES_256, DecryptionContext, PaddedBlockDecryptingKey, UnboundCipherKey,
 };
@@ -38,14 +39,13 @@ pub(super) fn decode_hex(text: &str) -> Option<Zeroizing<Vec<u8>>> {
 }
 
 impl TransportSecret {
-    pub(super) fn from_hex_key(text: &str) -> Result<Self, String> {
+    pub(super) fn from_hex_key(text: &str) -> anyhow::Result<Self> {
         let compact: Zeroizing<String> =
             Zeroizing::new(text.chars().filter(|c| !c.is_whitespace()).collect());
         let key = decode_hex(compact.strip_prefix("0x").unwrap_or(&compact));
         let key = key.filter(|key| [16, 24, 32].contains(&key.len()));
-        key.map(Self::Key).ok_or_else(|| {
-            "--key-file: the key must have 32, 48 or 64 hexadecimal digits".to_owned()
-        })
+        key.map(Self::Key)
+            .context("--key-file: the key must have 32, 48 or 64 hexadecimal digits")
     }
 }
 
@@ -65,13 +65,13 @@ fn text_at<'e>(element: &'e Element, path: &[&str]) -> &'e str {
         .unwrap_or_default()
 }
 
-fn decode_base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+fn decode_base64(text: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let compact: Zeroizing<String> =
         Zeroizing::new(text.chars().filter(|c| !c.is_whitespace()).collect());
     let bytes = STANDARD.decode(compact.as_bytes());
     bytes
         .map(Zeroizing::new)
-        .map_err(|_| "a value is not Base64".to_owned())
+        .map_err(|_| anyhow!("a value is not Base64"))
 }
 
 /// Parses all tokens, each labeled with its serial number.
@@ -82,7 +82,7 @@ fn decode_base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
 pub(super) fn parse(
     text: &str,
     transport_secret: &TransportSecret,
-) -> Result<Vec<LabeledToken>, String> {
+) -> anyhow::Result<Vec<LabeledToken>> {
     // Drop the XML declaration, which may name the encoding that the file had before it was
     // decoded.
     let text = text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t']);
@@ -91,12 +91,9 @@ pub(super) fn parse(
         None => text,
     };
     let root = xml::parse(body.trim().as_bytes(), &XmlLimits::METADATA);
-    let root = root.map_err(|error| format!("is not a PSKC file: {error}"))?;
+    let root = root.map_err(|error| anyhow!("is not a PSKC file: {error}"))?;
     if root.local_name() != "KeyContainer" {
-        return Err(format!(
-            "is not a PSKC file: it begins with {}",
-            root.local_name()
-        ));
+        bail!("is not a PSKC file: it begins with {}", root.local_name());
     }
     let keys = ContainerKeys::new(&root, transport_secret)?;
     let packages = root
@@ -112,20 +109,19 @@ pub(super) fn parse(
     });
     let tokens: Vec<_> = tokens.collect();
     if tokens.is_empty() {
-        Err("has no token".to_owned())
-    } else {
-        Ok(tokens)
+        bail!("has no token");
     }
+    Ok(tokens)
 }
 
 fn parse_key_package(
     package: &Element,
     serial: &str,
     keys: &ContainerKeys,
-) -> Result<NewHardwareToken, String> {
-    let key = child(package, "Key").ok_or("has no key")?;
+) -> anyhow::Result<NewHardwareToken> {
+    let key = child(package, "Key").context("has no key")?;
     if serial.is_empty() {
-        return Err("has no serial number".to_owned());
+        bail!("has no serial number");
     }
     let kind = key.attribute("Algorithm").unwrap_or_default();
     let format = descendant(key, &["AlgorithmParameters", "ResponseFormat"]);
@@ -136,7 +132,7 @@ fn parse_key_package(
             .unwrap_or_default()
     };
     if !["", "DECIMAL"].contains(&format("Encoding")) {
-        return Err("its codes are not decimal numbers".to_owned());
+        bail!("its codes are not decimal numbers");
     }
     if package
         .elements()
@@ -144,13 +140,12 @@ fn parse_key_package(
         .count()
         > 1
     {
-        return Err("has several keys, but Castor supports only one per token".to_owned());
+        bail!("has several keys, but Castor supports only one per token");
     }
     if descendant(key, &["Data", "TimeInterval", "EncryptedValue"]).is_some() {
-        return Err(
+        bail!(
             "its time step is encrypted: ask the vendor for a file in which only the secret is \
              encrypted"
-                .to_owned(),
         );
     }
     let fields = RawTokenFields {
@@ -162,11 +157,11 @@ fn parse_key_package(
         algorithm: text_at(key, &["AlgorithmParameters", "Suite"]),
         drift_steps: text_at(key, &["Data", "TimeDrift", "PlainValue"]),
     };
-    let secret = descendant(key, &["Data", "Secret"]).ok_or("has no secret".to_owned());
+    let secret = descendant(key, &["Data", "Secret"]).context("has no secret");
     let secret = secret.and_then(|secret| keys.read_secret(secret));
     let secret = secret.and_then(|bytes| {
         let secret = TotpSecret::from_bytes(&bytes);
-        secret.map_err(|error| format!("the secret {error}"))
+        secret.map_err(|error| anyhow!("the secret {error}"))
     });
     fields.to_token(secret)
 }
@@ -180,7 +175,7 @@ struct ContainerKeys {
 }
 
 impl ContainerKeys {
-    fn new(root: &Element, transport_secret: &TransportSecret) -> Result<Self, String> {
+    fn new(root: &Element, transport_secret: &TransportSecret) -> anyhow::Result<Self> {
         let Some(encryption) = child(root, "EncryptionKey") else {
             return Ok(Self::default());
         };
@@ -190,16 +185,13 @@ impl ContainerKeys {
                 derive_key(derivation, passphrase)?
             }
             (Some(_), _) => {
-                return Err(
-                    "is encrypted with a passphrase: pass it with --passphrase-file".to_owned(),
-                );
+                bail!("is encrypted with a passphrase: pass it with --passphrase-file");
             }
             (None, TransportSecret::Key(key)) => key.clone(),
             (None, _) => {
-                return Err(
+                bail!(
                     "is encrypted with a transport key that the vendor sends separately: pass it \
                      with --key-file"
-                        .to_owned(),
                 );
             }
         };
@@ -219,23 +211,23 @@ impl ContainerKeys {
     }
 
     /// Decodes a `Secret` element, decrypting it if necessary.
-    fn read_secret(&self, secret: &Element) -> Result<Zeroizing<Vec<u8>>, String> {
+    fn read_secret(&self, secret: &Element) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         if let Some(plain) = child(secret, "PlainValue") {
             return decode_base64(plain.text().unwrap_or_default());
         }
-        let element = child(secret, "EncryptedValue").ok_or("has no secret")?;
+        let element = child(secret, "EncryptedValue").context("has no secret")?;
         let (encrypted, plain) = self.decrypt(element)?;
         if let (Some(key), Some(mac)) = (&self.mac, child(secret, "ValueMAC")) {
             let mac = decode_base64(mac.text().unwrap_or_default())?;
-            hmac::verify(key, &encrypted, &mac).map_err(|_| WRONG_KEY.to_owned())?;
+            hmac::verify(key, &encrypted, &mac).map_err(|_| anyhow!(WRONG_KEY))?;
         }
         Ok(plain)
     }
 
     /// Returns the ciphertext and the plaintext.
-    fn decrypt(&self, element: &Element) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), String> {
+    fn decrypt(&self, element: &Element) -> anyhow::Result<(Vec<u8>, Zeroizing<Vec<u8>>)> {
         let key = self.encryption.as_ref();
-        let key = key.ok_or("is encrypted, and the file does not say how")?;
+        let key = key.context("is encrypted, and the file does not say how")?;
         let method = child(element, "EncryptionMethod");
         let method = method.and_then(|method| method.attribute("Algorithm"));
         let method = method.unwrap_or_default();
@@ -244,16 +236,16 @@ impl ContainerKeys {
             "aes192-cbc" => &AES_192,
             "aes256-cbc" => &AES_256,
             _ => {
-                return Err(format!(
+                bail!(
                     "is encrypted with {method}; Castor supports only AES-CBC. Ask the vendor for \
                      such a file"
-                ));
+                );
             }
         };
         let bytes = decode_base64(text_at(element, &["CipherData", "CipherValue"]))?;
         let (iv, rest) = bytes
             .split_first_chunk::<16>()
-            .ok_or("an encrypted value is too short")?;
+            .context("an encrypted value is too short")?;
         let mut rest = Zeroizing::new(rest.to_vec());
         let open = || {
             let key = UnboundCipherKey::new(algorithm, key)?;
@@ -262,7 +254,7 @@ impl ContainerKeys {
             Ok::<_, aws_lc_rs::error::Unspecified>(Zeroizing::new(plain.to_vec()))
         };
         let mut open = open;
-        let plain = open().map_err(|_| WRONG_KEY.to_owned())?;
+        let plain = open().map_err(|_| anyhow!(WRONG_KEY))?;
         Ok((bytes.to_vec(), plain))
     }
 }
@@ -270,18 +262,18 @@ impl ContainerKeys {
 const WRONG_KEY: &str =
     "cannot be decrypted: the key or the passphrase is wrong, or the file is damaged";
 
-fn parse_mac_algorithm(name: &str) -> Result<hmac::Algorithm, String> {
+fn parse_mac_algorithm(name: &str) -> anyhow::Result<hmac::Algorithm> {
     match name.rsplit(['#', '-']).next().unwrap_or_default() {
         "sha1" => Ok(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
         "sha256" => Ok(hmac::HMAC_SHA256),
         "sha512" => Ok(hmac::HMAC_SHA512),
-        _ => Err(format!("uses {name}, which Castor does not support")),
+        _ => bail!("uses {name}, which Castor does not support"),
     }
 }
 
-fn derive_key(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, String> {
+fn derive_key(method: &Element, passphrase: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let params = child(method, "PBKDF2-params")
-        .ok_or("does not specify how to derive the key from the passphrase")?;
+        .context("does not specify how to derive the key from the passphrase")?;
     let salt = decode_base64(text_at(params, &["Salt", "Specified"]))?;
     let number = |name, default: u32| match text_at(params, &[name]) {
         "" => Some(default),
@@ -291,15 +283,15 @@ fn derive_key(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, 
         number("IterationCount", 1000).filter(|iterations| *iterations <= MAX_PBKDF2_ITERATIONS);
     let iterations = iterations
         .and_then(NonZeroU32::new)
-        .ok_or("has a wrong IterationCount")?;
+        .context("has a wrong IterationCount")?;
     let length = number("KeyLength", 16).filter(|length| [16, 24, 32].contains(length));
-    let length = length.ok_or("has a wrong KeyLength")?;
+    let length = length.context("has a wrong KeyLength")?;
     let prf = child(params, "PRF").and_then(|prf| prf.attribute("Algorithm"));
     let prf = match prf.map(|name| name.rsplit(['#', '-']).next().unwrap_or_default()) {
         None | Some("sha1") => pbkdf2::PBKDF2_HMAC_SHA1,
         Some("sha256") => pbkdf2::PBKDF2_HMAC_SHA256,
         Some("sha512") => pbkdf2::PBKDF2_HMAC_SHA512,
-        Some(name) => return Err(format!("uses {name}, which Castor does not support")),
+        Some(name) => bail!("uses {name}, which Castor does not support"),
     };
     let mut key = Zeroizing::new(vec![0; length as usize]);
     pbkdf2::derive(prf, iterations, &salt, passphrase.as_bytes(), &mut key);

@@ -1,5 +1,6 @@
 //! Reads hardware tokens from vendor seed files in CSV or PSKC format.
 
+use anyhow::{Context as _, bail};
 use castor_factors::token::{HardwareToken, TotpAlgorithm};
 use castor_factors::totp::TotpSecret;
 use encoding_rs::WINDOWS_1252;
@@ -22,7 +23,11 @@ pub(super) struct ParsedTokens {
 }
 
 /// A label for error messages, and the token or the reason why it is invalid.
-pub(super) type LabeledToken = (String, Result<NewHardwareToken, String>);
+pub(super) type LabeledToken = (String, anyhow::Result<NewHardwareToken>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("it is a counter-based token (HOTP). Castor supports only time-based tokens (TOTP)")]
+pub(super) struct HotpUnsupportedError;
 
 /// The unparsed parameters of a token. Empty fields take the usual TOTP defaults.
 #[derive(Default)]
@@ -72,8 +77,8 @@ impl RawTokenFields<'_> {
     /// Validates the parameters and combines them with the secret.
     pub(super) fn to_token(
         &self,
-        secret: Result<TotpSecret, String>,
-    ) -> Result<NewHardwareToken, String> {
+        secret: anyhow::Result<TotpSecret>,
+    ) -> anyhow::Result<NewHardwareToken> {
         let kind = self.kind.trim().to_lowercase();
         let kind_is = |suffixes: &[&str]| suffixes.iter().any(|suffix| kind.ends_with(suffix));
         // In files that mix HOTP and TOTP, time-based tokens have a counter of 0.
@@ -83,16 +88,11 @@ impl RawTokenFields<'_> {
         );
         let is_hotp = has_counter || self.algorithm.to_lowercase().contains("hotp");
         if kind_is(&["hotp", "event", "counter"]) || kind.is_empty() && is_hotp {
-            return Err(
-                "it is a counter-based token (HOTP). Castor supports only time-based tokens (TOTP)"
-                    .to_owned(),
-            );
+            bail!(HotpUnsupportedError);
         }
         if !(kind.is_empty() || kind_is(&["totp", "time"])) {
             let kind = sanitize(self.kind.trim());
-            return Err(format!(
-                "{kind} is an unknown token type: Castor supports only TOTP"
-            ));
+            bail!("{kind} is an unknown token type: Castor supports only TOTP");
         }
         let invalid =
             |label: &str, text: &str| format!("{} is not a valid {label}", sanitize(text.trim()));
@@ -101,15 +101,15 @@ impl RawTokenFields<'_> {
         let token = HardwareToken::new(
             secret?,
             parse_algorithm(self.algorithm)
-                .ok_or_else(|| invalid("TOTP algorithm", self.algorithm))?,
-            digits.ok_or_else(|| invalid("number of digits", self.digits))?,
-            seconds.ok_or_else(|| invalid("number of seconds", self.period))?,
+                .with_context(|| invalid("TOTP algorithm", self.algorithm))?,
+            digits.with_context(|| invalid("number of digits", self.digits))?,
+            seconds.with_context(|| invalid("number of seconds", self.period))?,
         );
         Ok(NewHardwareToken {
             serial: self.serial.trim().to_owned(),
-            token: token.map_err(|error| error.to_string())?,
+            token: token?,
             drift_steps: parse_number(self.drift_steps, 0)
-                .ok_or_else(|| invalid("number of time steps", self.drift_steps))?,
+                .with_context(|| invalid("number of time steps", self.drift_steps))?,
         })
     }
 }
@@ -153,7 +153,7 @@ impl ParsedTokens {
         };
         self.notes
             .extend(notes.iter().map(|note| format!("{name}: {note}")));
-        for (label, token) in rows.map_err(|message| invalid(&message))? {
+        for (label, token) in rows.map_err(|error| invalid(&error.to_string()))? {
             match token {
                 Ok(token) => self.tokens.push(token),
                 Err(reason) => self

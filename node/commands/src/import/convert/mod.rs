@@ -4,6 +4,7 @@ mod limits;
 
 use std::collections::BTreeMap;
 
+use anyhow::{anyhow, bail};
 use toml::Value;
 
 use super::attribute_sources;
@@ -19,7 +20,7 @@ use super::rest;
 use super::rules::{self, ImportRule};
 use super::transformation;
 use super::upstream;
-use super::values::{self, MappingResult, SettingList};
+use super::values::{self, MappingResult, SettingList, ValueError};
 use crate::CommandError;
 use crate::table::sanitize;
 use castor_config::{self as config, ConfigSources};
@@ -192,7 +193,7 @@ pub(super) fn import_with_accounts(
     import.outcomes.sort_by_key(|outcome| outcome.line);
     match validate_toml(&import.to_toml("")) {
         Ok(()) => Ok(import),
-        Err(message) => Err(anyhow::anyhow!("the resulting setting is invalid: {message}").into()),
+        Err(message) => Err(anyhow!("the resulting setting is invalid: {message}").into()),
     }
 }
 
@@ -205,7 +206,7 @@ fn apply_rule(
     let value = placeholders.resolve(&property.value);
     let value = value.and_then(|value| {
         if value.starts_with("{c") {
-            Err(directories::ENCRYPTED_NOTE.to_owned())
+            Err(ValueError::Encrypted)
         } else {
             Ok(value)
         }
@@ -228,6 +229,7 @@ fn apply_rule(
         },
         Some(ImportRule::Map(map, security)) => {
             match value
+                .map_err(anyhow::Error::from)
                 .and_then(|value| map(&value))
                 .and_then(|mapped| check_settings(mapped, settings))
             {
@@ -237,7 +239,7 @@ fn apply_rule(
                     }
                     mapped_status(mapped)
                 }
-                Err(reason) => unsupported(*security, reason),
+                Err(reason) => unsupported(*security, reason.to_string()),
             }
         }
     };
@@ -274,7 +276,7 @@ fn check_settings(
         if let Some((other, origin)) = settings.get(key)
             && other != value
         {
-            return Err(format!("{origin} overrides it with another value"));
+            bail!("{origin} overrides it with another value");
         }
     }
     let mut to_validate: Vec<(&'static str, &Value)> =
@@ -292,7 +294,7 @@ fn check_settings(
 
 /// Runs the configuration loader on `toml`. The error has the loader's messages without their
 /// locations.
-pub(super) fn validate_toml(toml: &str) -> Result<(), String> {
+pub(super) fn validate_toml(toml: &str) -> anyhow::Result<()> {
     let sources = ConfigSources {
         // Only a name for messages: the text does not come from this file.
         file: Some(OUTPUT_FILE_NAME.into()),
@@ -310,7 +312,7 @@ pub(super) fn validate_toml(toml: &str) -> Result<(), String> {
                 .problems
                 .iter()
                 .map(|problem| strip_location(&problem.0));
-            Err(lines.collect::<Vec<_>>().join("; "))
+            bail!(lines.collect::<Vec<_>>().join("; "))
         }
     }
 }
@@ -433,11 +435,11 @@ impl ConfigImport {
     /// # Errors
     ///
     /// Fails if the configuration is invalid before or after the merge.
-    pub(super) fn merge_into(&self, existing: &str) -> Result<(String, Vec<&'static str>), String> {
+    pub(super) fn merge_into(&self, existing: &str) -> anyhow::Result<(String, Vec<&'static str>)> {
         validate_toml(existing)?;
         let table: toml::Table = existing
             .parse()
-            .map_err(|error: toml::de::Error| error.message().to_owned())?;
+            .map_err(|error: toml::de::Error| anyhow!("{}", error.message()))?;
         let is_set = |key: &str| {
             let mut names = key.split('.');
             let first = names.next().and_then(|name| table.get(name));
@@ -483,7 +485,7 @@ impl ConfigImport {
             text.extend(added.map(|item| comment_out(item)));
         }
         validate_toml(&text).map_err(|message| {
-            format!(
+            anyhow!(
                 "the settings cannot be merged into it ({message}); write them to another file with \
                  --out, and copy them by hand"
             )
@@ -520,7 +522,10 @@ impl ConfigImport {
             let url = format!("{}{prefix}", value.trim_end_matches('/'));
             values::server_prefix(&url).and_then(|mapped| check_settings(mapped, &self.settings))
         };
-        let outcome = placeholders.resolve(&name.value).and_then(build_url);
+        let outcome = placeholders
+            .resolve(&name.value)
+            .map_err(anyhow::Error::from)
+            .and_then(build_url);
         let (status, note) = match outcome {
             Ok(mapped) => {
                 for (key, value) in &mapped {
@@ -529,7 +534,10 @@ impl ConfigImport {
                 }
                 mapped_status(mapped)
             }
-            Err(reason) => (ImportStatus::NotSupported { security: true }, reason),
+            Err(reason) => (
+                ImportStatus::NotSupported { security: true },
+                reason.to_string(),
+            ),
         };
         self.set_result(name.line, status, note);
     }

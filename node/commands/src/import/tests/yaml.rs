@@ -3,7 +3,7 @@
 use super::super::yaml::parse;
 use super::{convert, load_config};
 
-fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     let properties = parse(text)?;
     Ok(properties.into_iter().map(|p| (p.name, p.value)).collect())
 }
@@ -71,7 +71,7 @@ fn unsupported_syntax_is_rejected_with_line_number() {
         ("- a\n", 1),
         ("a\n", 1),
     ] {
-        let error = parse_pairs(text).expect_err(text);
+        let error = parse_pairs(text).expect_err(text).to_string();
         assert!(
             error.starts_with(&format!("line {line}: ")),
             "{text}: {error}"

@@ -1,5 +1,6 @@
 //! Accessors for IdP metadata, used for both Castor's own document and a federation's copy.
 
+use anyhow::Context as _;
 use castor_saml::metadata::{ENTITY_ATTRIBUTES, METADATA, REFEDS, SCOPE, SECURITY_CONTACT, UI};
 use castor_saml::namespace::{ASSERTION, SIGNATURE};
 use castor_saml::xml::{self, Element, XmlLimits};
@@ -17,13 +18,13 @@ pub(super) struct IdpEndpoint<'a> {
 }
 
 impl IdpEntity {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let root = xml::parse(text.as_bytes(), &XmlLimits::METADATA);
-        let entity = Self(root.map_err(|error| error.to_string())?);
+        let entity = Self(root?);
         let has_role = entity.roles().next().is_some();
         has_role
             .then_some(entity)
-            .ok_or_else(|| format!("it has no {ROLE}"))
+            .with_context(|| format!("it has no {ROLE}"))
     }
 
     pub(super) fn id(&self) -> &str {

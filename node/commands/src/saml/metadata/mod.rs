@@ -129,7 +129,7 @@ pub(crate) fn doctor_checks(client: &AdminClient) -> Vec<(&'static str, CheckOut
     let run_checks = || {
         let published: IdpMetadataResponse =
             parse_response(&client.get_with_timeout(METADATA_PATH, metadata_timeout)?)?;
-        let entity = IdpEntity::parse(&published.text).map_err(anyhow::Error::msg)?;
+        let entity = IdpEntity::parse(&published.text)?;
         let copy = match fetch_copies(client, &FederationCopyQuery::default(), copy_timeout) {
             Ok(copies) => copy::check_copies(&entity, &copies, MissingCopySeverity::Error)
                 .into_outcome("federation-copy"),

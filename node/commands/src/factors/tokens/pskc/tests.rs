@@ -106,7 +106,7 @@ fn errors_explain_the_remedy() {
             "has no token",
         ),
     ] {
-        let error = parse(&text, &key).err().unwrap();
+        let error = parse(&text, &key).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
     }
     let forged = encrypted_with_key().replace(CIPHERTEXT_MAC, "AAAA");
@@ -133,7 +133,7 @@ fn errors_explain_the_remedy() {
         ),
     ] {
         let (_, token) = parse(&text, &key).unwrap().remove(0);
-        let error = token.err().unwrap();
+        let error = token.err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert!(TransportSecret::from_hex_key("12").is_err());
