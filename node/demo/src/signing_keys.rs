@@ -6,11 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, header};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::files::NodeFiles;
 use super::http_client::{DemoClient, RequestTarget};
 use super::wait_for_page;
+use castor_api::oidc::{NewOidcKey, OidcKeys};
+use castor_api::saml::SamlReport;
 use castor_commands::saml::generate_signing_key;
 use castor_web::paths::{OIDC_DISCOVERY, SAML_METADATA};
 
@@ -25,36 +27,38 @@ const VALIDITY_DAYS: u32 = 3650;
 /// Fails if a node refuses or does not respond.
 pub(super) async fn create_missing(client: &DemoClient, nodes: &[NodeFiles]) -> anyhow::Result<()> {
     let socket = &nodes.first().context("no node")?.admin_socket;
-    let call = async |method, path: String, body: Bytes| -> anyhow::Result<Value> {
+    let call = async |method, path: &str, body: Bytes| -> anyhow::Result<Bytes> {
         let content_type = HeaderValue::from_static("application/json");
         let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, content_type)]);
-        let target = RequestTarget::Socket(socket.clone(), path);
+        let target = RequestTarget::Socket(socket.clone(), path.to_owned());
         let response = client
             .call(method, &target, headers, body, REQUEST_TIMEOUT)
             .await?;
         if !response.status.is_success() {
             bail!("{}", String::from_utf8_lossy(&response.body).trim());
         }
-        Ok(serde_json::from_slice(&response.body)?)
+        Ok(response.body)
     };
-    for protocol in ["saml", "oidc"] {
-        let path = format!("/admin/v1/{protocol}");
-        let existing = call(Method::GET, path.clone(), Bytes::new()).await?;
-        if existing["keys"]
-            .as_array()
-            .is_some_and(|keys| !keys.is_empty())
-        {
-            continue;
-        }
+    let generate = async || {
         let generated =
             tokio::task::spawn_blocking(|| generate_signing_key(KEY_BITS, VALIDITY_DAYS)).await?;
-        let (key, certificate) = generated.map_err(|failure| anyhow!("{failure:?}"))?;
-        let mut payload = json!({ "private_key": *key });
-        if protocol == "saml" {
-            payload["certificate"] = json!(*certificate);
-        }
-        let payload = serde_json::to_vec(&payload)?;
-        call(Method::POST, format!("{path}/keys"), payload.into()).await?;
+        generated.map_err(|failure| anyhow!("{failure:?}"))
+    };
+    let saml = call(Method::GET, "/admin/v1/saml", Bytes::new()).await?;
+    if serde_json::from_slice::<SamlReport>(&saml)?.keys.is_empty() {
+        let (key, certificate) = generate().await?;
+        let request = json!({ "private_key": *key, "certificate": *certificate });
+        let body = serde_json::to_vec(&request)?;
+        call(Method::POST, "/admin/v1/saml/keys", body.into()).await?;
+    }
+    let oidc = call(Method::GET, "/admin/v1/oidc", Bytes::new()).await?;
+    if serde_json::from_slice::<OidcKeys>(&oidc)?.keys.is_empty() {
+        let (key, _) = generate().await?;
+        let body = serde_json::to_vec(&NewOidcKey {
+            kid: None,
+            private_key: key.to_string(),
+        })?;
+        call(Method::POST, "/admin/v1/oidc/keys", body.into()).await?;
     }
     let [discovery, ..] = OIDC_DISCOVERY;
     for node in nodes {

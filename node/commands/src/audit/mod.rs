@@ -15,6 +15,7 @@ mod why;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::source::ConfigSourceArgs;
@@ -155,6 +156,18 @@ fn run_report(args: ReportArgs) -> CommandResult {
     }
 }
 
+/// The fields of an audit event that `tail` shows.
+#[derive(Default, Deserialize)]
+struct EventSummary<'a> {
+    when: Option<&'a str>,
+    node: Option<&'a str>,
+    action: Option<&'a str>,
+    who: Option<&'a str>,
+    #[serde(rename = "clientIpAddress")]
+    address: Option<&'a str>,
+    what: Option<&'a str>,
+}
+
 /// Which events are shown.
 #[derive(Debug)]
 struct EventFilter {
@@ -174,12 +187,14 @@ impl EventFilter {
         }
     }
 
-    fn matches(&self, event: &Value) -> bool {
-        let field_equals = |key: &str, expected: &str| event[key].as_str() == Some(expected);
-        let action =
-            self.actions.is_empty() || self.actions.iter().any(|a| field_equals("action", a));
+    fn matches(&self, event: &EventSummary<'_>) -> bool {
+        let action = self.actions.is_empty()
+            || self
+                .actions
+                .iter()
+                .any(|a| event.action == Some(a.as_str()));
         let is_user = |user: &str| {
-            let actual = event["who"].as_str().unwrap_or_default();
+            let actual = event.who.unwrap_or_default();
             UserKey::new(actual) == UserKey::new(user)
         };
         action && self.user.as_deref().is_none_or(is_user)
@@ -194,14 +209,22 @@ fn format_line(line: &[u8], filter: &EventFilter, json: bool) -> Option<String> 
         let is_unfiltered = filter.actions.is_empty() && filter.user.is_none();
         return is_unfiltered.then(|| sanitize(&text));
     };
+    let event = EventSummary::deserialize(&event).unwrap_or_default();
     if !filter.matches(&event) {
         return None;
     }
     if json {
         return Some(escape_json_controls(&text));
     }
-    let keys = ["when", "node", "action", "who", "clientIpAddress", "what"];
-    let fields = keys.map(|key| event[key].as_str().unwrap_or("-"));
+    let fields = [
+        event.when,
+        event.node,
+        event.action,
+        event.who,
+        event.address,
+        event.what,
+    ];
+    let fields = fields.map(|field| field.unwrap_or("-"));
     Some(sanitize(&fields.join(" ")))
 }
 

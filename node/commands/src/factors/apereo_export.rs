@@ -15,6 +15,7 @@ use castor_factors::webauthn::WebauthnCredential;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::table::sanitize;
@@ -40,11 +41,32 @@ pub(super) struct ApereoMfaExport {
     pub(super) rejected: Vec<String>,
 }
 
-#[derive(Default)]
-struct ExportedUser {
+/// The factors of one user, in the format of the import API.
+#[derive(Default, Serialize)]
+pub(super) struct ExportedUser {
+    #[serde(rename = "user")]
     name: String,
-    totp: Vec<Value>,
-    security_keys: Vec<Value>,
+    #[serde(rename = "apps")]
+    totp: Vec<ExportedTotp>,
+    /// Older nodes do not know this field.
+    #[serde(rename = "keys", skip_serializing_if = "Vec::is_empty")]
+    security_keys: Vec<ExportedSecurityKey>,
+}
+
+#[derive(Serialize)]
+struct ExportedTotp {
+    name: String,
+    since: Option<u64>,
+    secret: String,
+}
+
+#[derive(Serialize)]
+struct ExportedSecurityKey {
+    name: String,
+    since: Option<u64>,
+    /// The user handle, in hexadecimal.
+    handle: String,
+    credential: WebauthnCredential,
 }
 
 impl ApereoMfaExport {
@@ -69,17 +91,8 @@ impl ApereoMfaExport {
             .any(|user| !user.security_keys.is_empty())
     }
 
-    /// Returns the users in the format of the import API.
-    pub(super) fn users_json(&self) -> Vec<Value> {
-        let as_json = |user: &ExportedUser| {
-            let mut value = json!({ "user": user.name, "apps": user.totp });
-            // Older nodes do not know the `keys` field.
-            if !user.security_keys.is_empty() {
-                value["keys"] = json!(user.security_keys);
-            }
-            value
-        };
-        self.users.values().map(as_json).collect()
+    pub(super) fn users(&self) -> Vec<&ExportedUser> {
+        self.users.values().collect()
     }
 
     fn add_file(&mut self, path: &Path) {
@@ -98,25 +111,13 @@ impl ApereoMfaExport {
             "" => trimmed_str(&device["userIdentity"]["name"]),
             user => user,
         };
-        let parsed = match user {
+        let result = match user {
             "" => Err(anyhow!("it has no username")),
-            _ if is_key => convert_security_key(device),
-            _ => convert_totp(device),
-        };
-        let result = parsed.and_then(|factor| {
-            let entry = self
-                .users
-                .entry(UserKey::new(user))
-                .or_insert_with(|| ExportedUser {
-                    name: user.to_owned(),
-                    ..ExportedUser::default()
-                });
-            if is_key {
-                return entry.add_key(factor);
+            _ if is_key => {
+                convert_security_key(device).and_then(|key| self.user_entry(user).add_key(key))
             }
-            entry.totp.push(factor);
-            Ok(())
-        });
+            _ => convert_totp(device).map(|totp| self.user_entry(user).totp.push(totp)),
+        };
         if let Err(reason) = result {
             let kind = if is_key {
                 "a security key"
@@ -130,13 +131,22 @@ impl ApereoMfaExport {
             self.rejected.push(format!("{file}{owner}: {reason}"));
         }
     }
+
+    fn user_entry(&mut self, name: &str) -> &mut ExportedUser {
+        self.users
+            .entry(UserKey::new(name))
+            .or_insert_with(|| ExportedUser {
+                name: name.to_owned(),
+                ..ExportedUser::default()
+            })
+    }
 }
 
 impl ExportedUser {
     /// Passkeys send the user handle at each login, so all keys of a user must have the same one.
-    fn add_key(&mut self, key: Value) -> anyhow::Result<()> {
+    fn add_key(&mut self, key: ExportedSecurityKey) -> anyhow::Result<()> {
         let first = self.security_keys.first().unwrap_or(&key);
-        if first["handle"] != key["handle"] {
+        if first.handle != key.handle {
             bail!(
                 "its userIdentity.id differs from that of the user's first key: the user must \
                  register it again"
@@ -151,8 +161,7 @@ fn trimmed_str(value: &Value) -> &str {
     value.as_str().map(str::trim).unwrap_or_default()
 }
 
-/// Converts a TOTP authenticator to the format of the import API.
-fn convert_totp(device: &Value) -> anyhow::Result<Value> {
+fn convert_totp(device: &Value) -> anyhow::Result<ExportedTotp> {
     let secret = trimmed_str(&device["secretKey"]);
     if device["records"].is_string() {
         bail!(
@@ -164,12 +173,14 @@ fn convert_totp(device: &Value) -> anyhow::Result<Value> {
         bail!("its secretKey is encrypted: export it from gauthCredentialRepository/export");
     }
     TotpSecret::from_base32(secret).map_err(|error| anyhow!("its secretKey {error}"))?;
-    let since = parse_java_time(&device["registrationDate"]);
-    Ok(json!({ "name": trimmed_str(&device["name"]), "since": since, "secret": secret }))
+    Ok(ExportedTotp {
+        name: trimmed_str(&device["name"]).to_owned(),
+        since: parse_java_time(&device["registrationDate"]),
+        secret: secret.to_owned(),
+    })
 }
 
-/// Converts a security key to the format of the import API.
-fn convert_security_key(device: &Value) -> anyhow::Result<Value> {
+fn convert_security_key(device: &Value) -> anyhow::Result<ExportedSecurityKey> {
     let exported = &device["credential"];
     let handle = URL_SAFE_NO_PAD.decode(trimmed_str(&device["userIdentity"]["id"]));
     let handle = handle
@@ -184,12 +195,12 @@ fn convert_security_key(device: &Value) -> anyhow::Result<Value> {
     let credential: WebauthnCredential = serde_json::from_value(credential)
         .context("its credentialId, publicKeyCose or signatureCount cannot be read")?;
     credential.validate()?;
-    Ok(json!({
-        "name": trimmed_str(&device["credentialNickname"]),
-        "since": parse_java_time(&device["registrationTime"]),
-        "handle": hex::encode(handle),
-        "credential": credential,
-    }))
+    Ok(ExportedSecurityKey {
+        name: trimmed_str(&device["credentialNickname"]).to_owned(),
+        since: parse_java_time(&device["registrationTime"]),
+        handle: hex::encode(handle),
+        credential,
+    })
 }
 
 /// Returns the JSON files in a directory, or `path` itself if it is not a directory.
@@ -301,8 +312,11 @@ mod tests {
         let export = ApereoMfaExport::read(&[folder.path().to_owned()]).unwrap();
         assert_eq!(export.rejected, [""; 0]);
         assert!(!export.has_security_keys());
-        let users = export.users_json();
-        assert_eq!((users.len(), &users[0]["user"]), (1, &json!("Jane")));
+        let users = json!(export.users());
+        assert_eq!(
+            (export.users().len(), &users[0]["user"]),
+            (1, &json!("Jane"))
+        );
         assert_eq!(users[0]["apps"].as_array().unwrap().len(), 4);
         assert_eq!(users[0]["apps"][0]["since"], 1_529_488_051_761_u64);
         assert_eq!(users[0].get("keys"), None);
@@ -320,7 +334,7 @@ mod tests {
         let export = export_from(&[device.clone(), other]);
         assert!(export.has_security_keys());
         assert_eq!(export.rejected.len(), 1, "{:?}", export.rejected);
-        let users = export.users_json();
+        let users = json!(export.users());
         let key = &users[0]["keys"][0];
         assert_eq!(users[0]["user"], "casuser");
         assert_eq!(users[0]["keys"].as_array().unwrap().len(), 1);
@@ -337,7 +351,7 @@ mod tests {
         ] {
             let mut damaged = device.clone();
             damaged["credential"][field] = value;
-            assert!(export_from(&[damaged]).users_json().is_empty(), "{field}");
+            assert!(export_from(&[damaged]).users().is_empty(), "{field}");
         }
     }
 
@@ -369,7 +383,7 @@ mod tests {
                 reason.contains(expected) && !reason.contains("JBSW"),
                 "{reason}"
             );
-            assert!(export.users_json().is_empty());
+            assert!(export.users().is_empty());
         }
         let folder = tempfile::tempdir().unwrap();
         let zip = folder.path().join("apps.zip");

@@ -62,7 +62,8 @@ pub(super) fn run(args: &ImportFactorsArgs) -> CommandResult {
     }
     let client = AdminClient::new(&args.node)?;
     let (mut imported, mut skipped) = (0, Vec::new());
-    for batch in export.users_json().chunks(USERS_PER_REQUEST) {
+    let mut rejected = std::mem::take(&mut export.rejected);
+    for batch in export.users().chunks(USERS_PER_REQUEST) {
         let mut body = json!({ "people": batch, "trial": args.dry_run });
         if let Some(host) = &args.key_host {
             body["key_host"] = json!(host);
@@ -70,9 +71,7 @@ pub(super) fn run(args: &ImportFactorsArgs) -> CommandResult {
         let response = client.post_json("/admin/v1/factors/import", &body)?;
         let batch: FactorImportResult = parse_response(&response)?;
         imported += batch.imported;
-        export
-            .rejected
-            .extend(batch.refused.iter().map(|message| sanitize(message)));
+        rejected.extend(batch.refused.iter().map(|message| sanitize(message)));
         skipped.extend(batch.existing.iter().map(|name| {
             let name = sanitize(name);
             format!(
@@ -84,11 +83,11 @@ pub(super) fn run(args: &ImportFactorsArgs) -> CommandResult {
         print_json(&json!({
             "taken": imported,
             "kept": skipped,
-            "refused": export.rejected,
+            "refused": rejected,
             "dry_run": args.dry_run,
         }))?;
     } else {
-        let messages = skipped.iter().chain(&export.rejected);
+        let messages = skipped.iter().chain(&rejected);
         messages.for_each(|message| print_stderr(message));
         let verb = if args.dry_run {
             "would be imported"
@@ -100,7 +99,7 @@ pub(super) fn run(args: &ImportFactorsArgs) -> CommandResult {
             pluralize(imported, "user", "users")
         ))?;
     }
-    match export.rejected.len() {
+    match rejected.len() {
         0 => Ok(()),
         refused => Err(anyhow!("not imported: {refused}").into()),
     }

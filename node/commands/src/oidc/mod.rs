@@ -9,7 +9,8 @@ use castor_api::oidc::{NewOidcKey, OidcKey, OidcKeyRequest, OidcKeys};
 use castor_oidc::jwk;
 use clap::{Args, Subcommand, ValueEnum};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, RsaKeySize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 use zeroize::Zeroizing;
 
 use super::client::{AdminClient, CommonArgs, parse_response};
@@ -132,7 +133,7 @@ fn run_keys(command: &OidcKeysCommand) -> CommandResult {
                 kid: None,
                 private_key: private_key.to_string(),
             };
-            print_keys(common, &post(common, "/keys", &json!(request))?)
+            print_keys(common, &post(common, "/keys", &request)?)
         }
         OidcKeysCommand::Import { file, common } => import_keys(file, common),
         OidcKeysCommand::Activate { kid, common } => change_key(common, "/keys/activate", kid),
@@ -150,7 +151,7 @@ fn generate_key(algorithm: SigningAlgorithmArg) -> anyhow::Result<Zeroizing<Stri
     Ok(key?.serialize_pem().into())
 }
 
-fn post(common: &CommonArgs, path: &str, body: &Value) -> Result<Value, CommandError> {
+fn post(common: &CommonArgs, path: &str, body: &impl Serialize) -> Result<Value, CommandError> {
     let client = AdminClient::new(&common.node)?;
     Ok(client.post_json(&format!("{API_PATH}{path}"), body)?)
 }
@@ -159,7 +160,7 @@ fn change_key(common: &CommonArgs, path: &str, kid: &str) -> CommandResult {
     let request = OidcKeyRequest {
         kid: kid.to_owned(),
     };
-    print_keys(common, &post(common, path, &json!(request))?)
+    print_keys(common, &post(common, path, &request)?)
 }
 
 /// Imports all keys, and activates the one that was current in Apereo CAS.
@@ -178,7 +179,7 @@ fn import_keys(file: &std::path::Path, common: &CommonArgs) -> CommandResult {
             kid: Some(key.kid.clone()),
             private_key: pem.to_string(),
         };
-        response = post(common, "/keys", &json!(request))?;
+        response = post(common, "/keys", &request)?;
     }
     if let Some(current) = keys
         .iter()
