@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::client::{AdminClient, CommonArgs, NodeArgs, encode_form, parse_response};
 use super::table::{self, Column, cell};
-use super::{CommandResult, print, print_json, print_stderr};
+use super::{CommandResult, print, print_json, print_stderr, print_verbatim};
 use castor_api::keys::{ClusterKeyInfo, ClusterKeyList, KeyRingChanged, KeyRingExport};
 use castor_util::formatting::pluralize;
 
@@ -120,7 +120,7 @@ pub(super) fn run(args: &KeysArgs) -> CommandResult {
         }
         KeysCommand::Export { node } => {
             let response = AdminClient::new(node)?.get("/admin/v1/keys/export")?;
-            print(&parse_response::<KeyRingExport>(&response)?.ring)
+            print_verbatim(&parse_response::<KeyRingExport>(&response)?.ring)
         }
     }
 }

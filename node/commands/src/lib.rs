@@ -205,8 +205,13 @@ pub fn main(entry_points: EntryPoints) -> ExitCode {
     }
 }
 
-/// Prints to standard output. A broken pipe, as in `castor … | head`, is not an error.
+/// Prints text to standard output, escaping control characters other than newlines and tabs.
 fn print(text: &str) -> CommandResult {
+    print_verbatim(&table::sanitize_lines(text))
+}
+
+/// Prints data that a program reads. A broken pipe, as in `castor … | head`, is not an error.
+fn print_verbatim(text: &str) -> CommandResult {
     use std::io::Write as _;
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -218,7 +223,7 @@ fn print(text: &str) -> CommandResult {
 /// Prints to standard error, prefixing each line with `castor:`.
 fn print_stderr(text: &str) {
     use std::io::Write as _;
-    for line in text.lines() {
+    for line in text.lines().map(table::sanitize_lines) {
         // A failure to write to standard error cannot be reported anywhere.
         let _ = writeln!(std::io::stderr(), "castor: {line}");
     }
@@ -226,7 +231,7 @@ fn print_stderr(text: &str) {
 
 fn print_json(value: &impl serde::Serialize) -> CommandResult {
     let text = serde_json::to_string_pretty(value).map_err(anyhow::Error::from)?;
-    print(&format!("{text}\n"))
+    print_verbatim(&format!("{text}\n"))
 }
 
 #[cfg(test)]

@@ -139,7 +139,7 @@ pub(super) fn run(args: &SessionsArgs) -> CommandResult {
             if *json {
                 print_json(&response)
             } else {
-                print_session(&response)
+                print(&render_session(&response))
             }
         }
         SessionsCommand::End {
@@ -183,23 +183,25 @@ fn print_list(listing: &SessionList) -> CommandResult {
     Ok(())
 }
 
-/// Prints all fields generically, so that it works with any release of the node.
-fn print_session(session: &Value) -> CommandResult {
+/// Renders all fields generically, so that it works with any release of the node.
+fn render_session(session: &Value) -> String {
     let mut out = String::new();
     for (name, value) in session.as_object().into_iter().flatten() {
         let text = match value.as_array() {
             Some(items) => items.iter().map(format_item).collect(),
-            None => format!(" {}", cell(value)),
+            None => format!(" {}", sanitize(&cell(value))),
         };
         out.push_str(&format!("{name}:{text}\n"));
     }
-    print(&out)
+    out
 }
 
 fn format_item(value: &Value) -> String {
     match parse_response(value) {
-        Ok(VisitedServiceInfo { url, last_ticket }) => format!("\n  {url} ({last_ticket})"),
-        Err(_) => format!(" {}", cell(value)),
+        Ok(VisitedServiceInfo { url, last_ticket }) => {
+            format!("\n  {} ({last_ticket})", sanitize(&url))
+        }
+        Err(_) => format!(" {}", sanitize(&cell(value))),
     }
 }
 
@@ -277,7 +279,7 @@ fn end_sessions(
 
 #[cfg(test)]
 mod tests {
-    use super::age;
+    use super::*;
 
     #[test]
     fn age_accepts_seconds_or_duration() {
@@ -287,5 +289,18 @@ mod tests {
         for text in ["", "-1", "2 weeks", "1.5h"] {
             assert!(age(text).unwrap_err().to_string().contains("90m"), "{text}");
         }
+    }
+
+    #[test]
+    fn session_details_escape_control_characters() {
+        let session = serde_json::json!({
+            "user": "a\nb",
+            "services": [{ "url": "c\u{1b}", "last_ticket": "now" }],
+            "attributes": ["d\r"],
+        });
+        assert_eq!(
+            render_session(&session),
+            "user: a\\nb\nservices:\n  c\\u{1b} (now)\nattributes: d\\r\n"
+        );
     }
 }

@@ -6,8 +6,10 @@ use serde_json::Value;
 /// Limits padding, because `format!` panics at a width of 65,536.
 const MAX_COLUMN_WIDTH: usize = 1000;
 
-/// Aligns rows of cells in columns. The first row is the header.
+/// Aligns rows of cells in columns, and escapes control characters. The first row is the header.
 pub(super) fn format_table(rows: &[Vec<String>]) -> String {
+    let sanitize_row = |row: &Vec<String>| row.iter().map(|cell| sanitize(cell)).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(sanitize_row).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -55,9 +57,18 @@ pub(super) fn format_timestamp(text: &str) -> String {
 
 /// Escapes control characters, so that untrusted text cannot send escape sequences to the terminal.
 pub(super) fn sanitize(text: &str) -> String {
+    escape_controls(text, &[])
+}
+
+/// Like [`sanitize`], but keeps newlines and tabs.
+pub(super) fn sanitize_lines(text: &str) -> String {
+    escape_controls(text, &['\n', '\t'])
+}
+
+fn escape_controls(text: &str, except: &[char]) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() {
+        if c.is_control() && !except.contains(&c) {
             out.extend(c.escape_default());
         } else {
             out.push(c);
@@ -107,5 +118,20 @@ mod tests {
             render(&columns, &[("cas1", Some(0.25), true), ("a", None, false)]),
             "NODE  LAG    LINK\ncas1  0.250  yes\na     -      no\n"
         );
+    }
+
+    #[test]
+    fn cells_are_escaped_once_and_stay_aligned() {
+        let columns: [Column<&str>; 2] =
+            [("RAW", |text| cell(text)), ("SAFE", |text| sanitize(text))];
+        assert_eq!(
+            render(&columns, &["\u{1b}\n"]),
+            "RAW       SAFE\n\\u{1b}\\n  \\u{1b}\\n\n"
+        );
+    }
+
+    #[test]
+    fn text_keeps_only_newlines_and_tabs() {
+        assert_eq!(sanitize_lines("a\t\u{9b}\r\n"), "a\t\\u{9b}\\r\n");
     }
 }

@@ -32,7 +32,7 @@ use anyhow::Context as _;
 use clap::Args;
 
 use super::table::sanitize;
-use super::{CommandError, CommandResult, print, print_json, print_stderr};
+use super::{CommandError, CommandResult, print, print_json, print_stderr, print_verbatim};
 use castor_util::files;
 use castor_util::text::{TextDecodeError, decode};
 use properties::{DetectedFormat, Property};
@@ -89,7 +89,7 @@ pub(super) fn run(args: &ImportConfigArgs) -> CommandResult {
         (true, _) => print_json(&render_json(&import, &toml))?,
         (false, Some(_)) => print(&render_text(&import))?,
         (false, None) => {
-            print(&toml)?;
+            print_verbatim(&toml)?;
             // To standard error, so that `> castor.toml` gets only the configuration.
             write_stderr(&render_text(&import));
         }

@@ -14,7 +14,7 @@ use crate::client::{AdminClient, NodeArgs};
 use crate::documents::{self, SERVICES};
 use crate::preview::{self, DocumentDiff};
 use crate::table::{format_table, sanitize};
-use crate::{CommandError, CommandResult, print, print_json, print_stderr};
+use crate::{CommandError, CommandResult, print, print_json, print_stderr, print_verbatim};
 use castor_api::documents::{DocumentChangeRequest, DocumentVersionInfo};
 use castor_cluster::documents::SERVICE;
 use castor_services::definition::{DefinitionOutline, to_json_with_secrets};
@@ -309,7 +309,7 @@ pub(super) fn get(args: &ServiceIdArgs) -> CommandResult {
     if args.json {
         print_json(&latest.json)
     } else {
-        print(&format!(
+        print_verbatim(&format!(
             "{}\n",
             add_marker(text, &latest.version).trim_end()
         ))

@@ -22,7 +22,7 @@ use clap::{Args, Subcommand};
 use zeroize::Zeroizing;
 
 use super::client::{AdminClient, NodeArgs, parse_response};
-use super::{CommandError, CommandResult, password, print, print_json};
+use super::{CommandError, CommandResult, password, print, print_json, print_verbatim};
 use castor_api::keys::KeyRingExport;
 use castor_api::missing::ClusterMissingEntries;
 use castor_config as config;
@@ -116,7 +116,7 @@ pub(super) fn run(args: &SetupArgs) -> CommandResult {
             let keys = client.get("/admin/v1/keys/export")?;
             let KeyRingExport { ring } = parse_response(&keys)?;
             let export = common::export(&args.config, ring)?;
-            print(&serde_json::to_string(&export).context("the response")?)
+            print_verbatim(&serde_json::to_string(&export).context("the response")?)
         }
     }
 }

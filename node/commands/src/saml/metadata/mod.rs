@@ -29,7 +29,7 @@ use jiff::Timestamp;
 
 use crate::client::{AdminClient, CommonArgs, NodeArgs, parse_response};
 use crate::doctor::probe;
-use crate::{CommandError, CommandResult, print, print_json};
+use crate::{CommandError, CommandResult, print, print_json, print_verbatim};
 use castor_api::doctor::CheckOutcome;
 use castor_api::federation::{
     FederationCopies, FederationCopy, FederationCopyQuery, IdpMetadataResponse,
@@ -84,7 +84,7 @@ pub(super) fn run(command: &MetadataCommand) -> CommandResult {
         MetadataCommand::Show(node) => {
             let published: IdpMetadataResponse =
                 parse_response(&AdminClient::new(node)?.get(METADATA_PATH)?)?;
-            print(&format!("{}\n", published.text))
+            print_verbatim(&format!("{}\n", published.text))
         }
         MetadataCommand::Check(args) => check(args),
     }
