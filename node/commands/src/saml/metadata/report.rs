@@ -101,7 +101,8 @@ pub(super) fn render_text(entity_id: &str, checks: &[MetadataCheck]) -> String {
         ));
         let mut add = |text: &str| lines.push(format!("{:14}{}", "", sanitize(text)));
         for item in &check.findings {
-            let needs_label = check.has_errors() && !item.is_error;
+            // Advice needs no label if the result of the whole check is "advice".
+            let needs_label = (check.has_errors() || check.is_inconclusive) && !item.is_error;
             add(&format!(
                 "{}{}",
                 if needs_label { "Advice: " } else { "" },
@@ -136,4 +137,24 @@ pub(super) fn render_json(entity_id: &str, checks: &[MetadataCheck]) -> Value {
         })
     });
     json!({ "entity_id": entity_id, "points": checks.collect::<Vec<_>>() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_is_labeled_once_with_every_result() {
+        let advised = || {
+            let mut check = MetadataCheck::new(1, "logo");
+            check.advise("It is small.", "Enlarge it.");
+            check
+        };
+        let mut failed = advised();
+        failed.error("It is not HTTPS.", "Move it.");
+        for check in [advised(), failed, advised().inconclusive("no response")] {
+            let text = render_text("idp", &[check]).to_lowercase();
+            assert_eq!(text.matches("advice").count(), 1, "{text}");
+        }
+    }
 }
