@@ -249,6 +249,13 @@ async fn check_public_url(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use castor_authn::{
+        AccountDetails, Authenticator, AuthenticatorChain, AuthnOutcome, AuthnRejection, BoxFuture,
+        HandlerOutcome, PasswordCredential,
+    };
+    use castor_user::{Account, UserName};
     use clap::Parser as _;
 
     use super::super::Cli;
@@ -276,5 +283,54 @@ mod tests {
         let parse = |code| Cli::try_parse_from(["castor", "doctor", "--accept", code]);
         assert!(parse("no-link").is_ok());
         assert_eq!(parse("nonsense").unwrap_err().exit_code(), 2);
+    }
+
+    /// Has the user `admin`, and gives every login the same outcome.
+    struct StubSource(&'static str, HandlerOutcome);
+
+    impl Authenticator for StubSource {
+        fn name(&self) -> &'static str {
+            self.0
+        }
+
+        fn authenticate<'a>(&'a self, _: &'a PasswordCredential) -> BoxFuture<'a, HandlerOutcome> {
+            Box::pin(async { self.1.clone() })
+        }
+
+        fn has_user<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<bool>> {
+            Box::pin(async move { Some(name == "admin") })
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn name_conflict_of_refused_login_is_reported() {
+        let admin = Account {
+            name: UserName::from_stored("admin"),
+            ..Account::default()
+        };
+        let unknown = HandlerOutcome::Rejected(AuthnRejection::UnknownUser);
+        let accepted = HandlerOutcome::Accepted(admin, AccountDetails::default());
+        let sources: Vec<Arc<dyn Authenticator>> = vec![
+            Arc::new(StubSource("file", unknown)),
+            Arc::new(StubSource("ldap", accepted)),
+        ];
+        let chain = AuthenticatorChain::new(sources, vec![], &prometheus::Registry::new()).unwrap();
+
+        let credential = PasswordCredential::new("alias", "password").unwrap();
+        let outcome = chain.authenticate(&credential).await;
+        let mut diagnostics = ClusterDiagnostics::default();
+        for (user, _) in chain.recent_conflicts() {
+            let sources = chain.find_sources(user.as_str(), None).await;
+            let sources = sources.into_iter().map(str::to_owned).collect();
+            diagnostics.name_conflicts.insert(user.into(), sources);
+        }
+        let mut checks = doctor::run_checks(&diagnostics, 0);
+
+        assert_eq!(outcome, AuthnOutcome::Rejected(AuthnRejection::Ambiguous));
+        let finding = findings_mut(&mut checks).find(|item| item.code == "user-name-conflict");
+        assert_eq!(
+            finding.unwrap().message,
+            "The user name admin exists in several account sources: file, ldap."
+        );
     }
 }
