@@ -468,7 +468,7 @@ mod tests {
         second.nodes[1].http_port = taken;
         second.finalize_ports(dir.path()).unwrap();
         let kept = load(dir.path(), None, true).unwrap();
-        assert_eq!(kept, second, "people know the ports");
+        assert_eq!(kept, second, "the ports must not change");
         let without: String = std::fs::read_to_string(dir.path().join(STATE_FILE))
             .unwrap()
             .replace(",\n  \"up\": true", "");

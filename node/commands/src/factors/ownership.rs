@@ -92,7 +92,7 @@ pub(super) struct CleanArgs {
     #[arg(long)]
     without_id: bool,
     #[command(flatten)]
-    people: BulkChangeArgs,
+    bulk: BulkChangeArgs,
 }
 
 /// Links second factors to the users' new ids after all ids in a directory have changed.
@@ -106,7 +106,7 @@ pub(super) struct CleanArgs {
 )]
 pub(super) struct RebindArgs {
     #[command(flatten)]
-    people: BulkChangeArgs,
+    bulk: BulkChangeArgs,
 }
 
 /// The records whose user name no longer belongs to their owner.
@@ -243,7 +243,7 @@ pub(super) fn clean(args: &CleanArgs) -> CommandResult {
     } else {
         &[OwnerStatus::Gone]
     };
-    let (args, client) = (&args.people, AdminClient::new(&args.people.node)?);
+    let (args, client) = (&args.bulk, AdminClient::new(&args.bulk.node)?);
     // Fetch both scans before changing anything.
     let factors = OwnershipScan::fetch(&client, "factors")?;
     let consents = match OwnershipScan::fetch(&client, "consents") {
@@ -272,7 +272,7 @@ pub(super) fn clean(args: &CleanArgs) -> CommandResult {
 }
 
 pub(super) fn rebind(args: &RebindArgs) -> CommandResult {
-    let (args, client) = (&args.people, AdminClient::new(&args.people.node)?);
+    let (args, client) = (&args.bulk, AdminClient::new(&args.bulk.node)?);
     let (scan, selected) = (
         OwnershipScan::fetch(&client, "factors")?,
         &[OwnerStatus::Other][..],

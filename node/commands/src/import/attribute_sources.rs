@@ -18,6 +18,7 @@ use castor_config::value::SettingValue as _;
 
 pub(super) const SETTING: &str = "authn.attributes";
 const PREFIX: &str = "cas.authn.attributerepository.";
+const NO_EQUIVALENT_NOTE: &str = "has no equivalent: see docs/operating/users.md#attribute-sources";
 
 /// The supported types of repository, in query order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,10 +83,6 @@ impl RepositoryDraft {
         property: &Property,
         value: &str,
     ) -> FieldMapping {
-        let store = |fields: &mut BTreeMap<String, String>, key| {
-            fields.insert(field.to_owned(), value.to_owned());
-            FieldMapping::Set(key, Value::String(value.to_owned()))
-        };
         if field.starts_with("attributes") {
             let names = value
                 .split(',')
@@ -110,44 +107,11 @@ impl RepositoryDraft {
             (RepositoryKind::Ldap, _) => {
                 directories::map_field(field, value, &password_file(&source_name(kind, number)))
             }
-            (RepositoryKind::Jdbc, "url") => {
-                store(&mut self.fields, "url");
-                JdbcUrl::map_property(value)
-            }
-            (RepositoryKind::Jdbc, "sql" | "username") => {
-                let mapping = store(&mut self.fields, "query");
-                self.describe_difference(field, value)
-                    .map_or(mapping, |reason| {
-                        FieldMapping::NeedsReview(value.into(), reason.to_owned())
-                    })
-            }
-            (RepositoryKind::Jdbc, "user") => store(&mut self.fields, "url"),
             (RepositoryKind::Jdbc, "password") => FieldMapping::Manual(format!(
                 "write this password into {}",
                 password_file(&source_name(kind, number))
             )),
-            (RepositoryKind::Jdbc, "singlerow") => store(&mut self.fields, "name_column"),
-            (RepositoryKind::Jdbc, _) if field.starts_with("columnmappings") => {
-                self.map_columns(property, value)
-            }
-            (
-                RepositoryKind::Jdbc,
-                "driverclass" | "dialect" | "ddlauto" | "batchsize" | "autocommit",
-            )
-            | (
-                RepositoryKind::Jdbc,
-                "idletimeout" | "leakthreshold" | "healthquery" | "failfasttimeout",
-            )
-            | (
-                RepositoryKind::Jdbc,
-                "isolationlevelname" | "propagationbehaviorname" | "isolateinternalqueries",
-            )
-            | (RepositoryKind::Jdbc, "connectiontimeout" | "requireallattributes" | "querytype") => {
-                FieldMapping::NotNeeded("Castor uses its own limits for databases")
-            }
-            (RepositoryKind::Jdbc, _) if field.starts_with("pool.") => {
-                FieldMapping::NotNeeded("Castor uses its own limits for databases")
-            }
+            (RepositoryKind::Jdbc, _) => self.set_jdbc_field(field, property, value),
             (RepositoryKind::Json, "location") if value.starts_with("classpath:") => {
                 FieldMapping::Manual(
                     "copy this file out of the Apereo CAS archive, and set `file` to its path"
@@ -162,11 +126,53 @@ impl RepositoryDraft {
                         .to_owned(),
                 )
             }
-            (RepositoryKind::Json, "location") => store(&mut self.fields, "file"),
-            (RepositoryKind::Jdbc | RepositoryKind::Json, _) => FieldMapping::Manual(
-                "has no equivalent: see docs/operating/users.md#attribute-sources".to_owned(),
-            ),
+            (RepositoryKind::Json, "location") => self.store(field, value, "file"),
+            (RepositoryKind::Json, _) => FieldMapping::Manual(NO_EQUIVALENT_NOTE.to_owned()),
         }
+    }
+
+    fn set_jdbc_field(&mut self, field: &str, property: &Property, value: &str) -> FieldMapping {
+        match field {
+            "url" => {
+                self.store(field, value, "url");
+                JdbcUrl::map_property(value)
+            }
+            "sql" | "username" => {
+                let mapping = self.store(field, value, "query");
+                self.describe_difference(field, value)
+                    .map_or(mapping, |reason| {
+                        FieldMapping::NeedsReview(value.into(), reason.to_owned())
+                    })
+            }
+            "user" => self.store(field, value, "url"),
+            "singlerow" => self.store(field, value, "name_column"),
+            _ if field.starts_with("columnmappings") => self.map_columns(property, value),
+            "driverclass"
+            | "dialect"
+            | "ddlauto"
+            | "batchsize"
+            | "autocommit"
+            | "idletimeout"
+            | "leakthreshold"
+            | "healthquery"
+            | "failfasttimeout"
+            | "isolationlevelname"
+            | "propagationbehaviorname"
+            | "isolateinternalqueries"
+            | "connectiontimeout"
+            | "requireallattributes"
+            | "querytype" => FieldMapping::NotNeeded("Castor uses its own limits for databases"),
+            _ if field.starts_with("pool.") => {
+                FieldMapping::NotNeeded("Castor uses its own limits for databases")
+            }
+            _ => FieldMapping::Manual(NO_EQUIVALENT_NOTE.to_owned()),
+        }
+    }
+
+    /// Keeps a field for [`Self::into_table`], and reports it as mapped to `key`.
+    fn store(&mut self, field: &str, value: &str, key: &'static str) -> FieldMapping {
+        self.fields.insert(field.to_owned(), value.to_owned());
+        FieldMapping::Set(key, value.into())
     }
 
     /// Describes how this field makes the imported query behave differently.

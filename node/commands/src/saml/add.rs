@@ -80,12 +80,7 @@ pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     }
     let name = sanitize(document["name"].as_str().unwrap_or_default());
     let entity_id = sanitize(&sp.entity_id);
-    let DocumentsChanged { changed, .. } = parse_response(&response)?;
-    let verb = match (is_new, changed.is_empty()) {
-        (true, _) => "added",
-        (false, false) => "changed",
-        (false, true) => "unchanged:",
-    };
+    let verb = change_verb(&parse_response(&response)?, is_new);
     print(&format!(
         "{verb} {name}, definition {key}, for {entity_id}\n"
     ))?;
@@ -108,6 +103,17 @@ pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     }
     warn_if_idp_incomplete(&client);
     Ok(())
+}
+
+/// Returns the word that reports what happened to a submitted definition.
+pub(super) fn change_verb(response: &DocumentsChanged, is_new: bool) -> &'static str {
+    if is_new {
+        "added"
+    } else if response.changed.is_empty() {
+        "unchanged:"
+    } else {
+        "changed"
+    }
 }
 
 pub(super) fn attribute(name: &str) -> anyhow::Result<String> {

@@ -10,12 +10,12 @@ use castor_saml::keys::Certificate;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::add::{attribute, warn_if_idp_incomplete};
+use super::add::{attribute, change_verb, warn_if_idp_incomplete};
 use crate::client::{AdminClient, CommonArgs, parse_response};
 use crate::documents::{self, FetchedVersion, SERVICES};
 use crate::table::sanitize;
 use crate::{CommandResult, print, print_json, print_stderr};
-use castor_api::documents::{DocumentChangeRequest, DocumentsChanged};
+use castor_api::documents::DocumentChangeRequest;
 use castor_config::pem;
 use castor_config::source::read_bounded;
 use castor_services::definition::{FEDERATION_POLICY, to_json_with_secrets};
@@ -135,12 +135,7 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandRe
     if args.common.json {
         return print_json(&response);
     }
-    let DocumentsChanged { changed, .. } = parse_response(&response)?;
-    let verb = match (existing, changed.is_empty()) {
-        (None, _) => "added",
-        (Some(_), false) => "changed",
-        (Some(_), true) => "unchanged:",
-    };
+    let verb = change_verb(&parse_response(&response)?, existing.is_none());
     let name = sanitize(document["name"].as_str().unwrap_or_default());
     let location = sanitize(&location);
     print(&format!(

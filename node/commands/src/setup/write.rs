@@ -268,18 +268,25 @@ impl SetupWriter<'_> {
             )?;
             record(was_created, http.certificate);
         }
-        if plan.public_certificate.is_none() {
-            let public = self.public_certificate();
-            let was_created = secrets::ensure_web_certificate(
-                &web_ca,
-                &public,
-                &[host],
-                PUBLIC_VALIDITY_DAYS,
-                policy(RENEW_BEFORE_DAYS),
-            )?;
-            record(was_created, public.certificate);
-        }
+        created.extend(self.ensure_public_certificate(&web_ca, policy(RENEW_BEFORE_DAYS))?);
         Ok(created)
+    }
+
+    /// Issues the certificate of the public URL, unless the plan names one. Returns its path if it
+    /// is new.
+    fn ensure_public_certificate(
+        &self,
+        ca: &CertificateAuthority,
+        policy: RenewalPolicy,
+    ) -> anyhow::Result<Option<PathBuf>> {
+        if self.plan.public_certificate.is_some() {
+            return Ok(None);
+        }
+        let public = self.public_certificate();
+        let hosts = [self.plan.host().to_owned()];
+        let was_created =
+            secrets::ensure_web_certificate(ca, &public, &hosts, PUBLIC_VALIDITY_DAYS, policy)?;
+        Ok(was_created.then_some(public.certificate))
     }
 
     fn ensure_ca(

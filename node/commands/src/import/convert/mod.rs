@@ -132,35 +132,7 @@ pub(super) fn import_with_accounts(
         let outcome = apply_rule(property, &placeholders, &mut import.settings);
         import.outcomes.push(outcome);
     }
-    let (imported, incomplete) =
-        directories::import(&properties, &placeholders, &mut import.outcomes);
-    import.incomplete = incomplete;
-    if let Some(imported) = imported {
-        let origin = "cas.authn.ldap".to_owned();
-        import
-            .settings
-            .insert(directories::SETTING, (imported, origin));
-    }
-    if let Some(imported) = transformation::import(&properties, &placeholders, &mut import.outcomes)
-    {
-        let origin = "principal-transformation.pattern".to_owned();
-        import
-            .settings
-            .insert(transformation::SETTING, (imported, origin));
-    }
-    if let Some(imported) = databases::import(&properties, &placeholders, &mut import.outcomes) {
-        import
-            .settings
-            .insert(databases::SETTING, (imported, "cas.authn.jdbc".to_owned()));
-    }
-    if let Some(imported) =
-        attribute_sources::import(&properties, &placeholders, &mut import.outcomes)
-    {
-        let origin = "cas.authn.attribute-repository".to_owned();
-        import
-            .settings
-            .insert(attribute_sources::SETTING, (imported, origin));
-    }
+    import.import_account_sources(&properties, &placeholders);
     for (key, value) in claims::import(&properties, &placeholders, &mut import.outcomes) {
         let origin = "cas.authn.oidc.core".to_owned();
         import.settings.insert(key, (value, origin));
@@ -491,6 +463,35 @@ impl ConfigImport {
             )
         })?;
         Ok((text, kept))
+    }
+
+    /// Imports directories, databases, attribute sources and the transformation of user names.
+    fn import_account_sources(&mut self, properties: &[Property], placeholders: &Placeholders<'_>) {
+        let (imported, incomplete) =
+            directories::import(properties, placeholders, &mut self.outcomes);
+        self.incomplete = incomplete;
+        if let Some(imported) = imported {
+            let origin = "cas.authn.ldap".to_owned();
+            self.settings
+                .insert(directories::SETTING, (imported, origin));
+        }
+        if let Some(imported) = transformation::import(properties, placeholders, &mut self.outcomes)
+        {
+            let origin = "principal-transformation.pattern".to_owned();
+            self.settings
+                .insert(transformation::SETTING, (imported, origin));
+        }
+        if let Some(imported) = databases::import(properties, placeholders, &mut self.outcomes) {
+            self.settings
+                .insert(databases::SETTING, (imported, "cas.authn.jdbc".to_owned()));
+        }
+        if let Some(imported) =
+            attribute_sources::import(properties, placeholders, &mut self.outcomes)
+        {
+            let origin = "cas.authn.attribute-repository".to_owned();
+            self.settings
+                .insert(attribute_sources::SETTING, (imported, origin));
+        }
     }
 
     /// Builds the public URL from `cas.server.name` and the path prefix, unless another property
