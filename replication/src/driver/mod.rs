@@ -89,7 +89,7 @@ pub use network::Network;
 pub use peers::LinkInfo;
 pub use queries::PeerQueryError;
 pub use shared::MemberInfo;
-pub use start::{Cluster, ClusterStartError, NetworkHandle, ReplicationSettings};
+pub use start::{Cluster, ClusterStartError, NetworkHandle, ReplicationSettings, digest_key};
 pub use transport::{NetEvent, Transport};
 pub use unreachable::{SeedProblem, UnreachableSeed};
 

@@ -94,7 +94,8 @@ impl ReplicationSettings {
 /// Derives the key for state digests. It must be the same on all nodes and must never change. It
 /// protects no secret, and only keeps outsiders from preparing colliding states for a cluster that
 /// they do not know.
-fn digest_key(cluster: &str) -> [u8; 32] {
+#[must_use]
+pub fn digest_key(cluster: &str) -> [u8; 32] {
     blake3::derive_key("castor 2026-11 state digests v1", cluster.as_bytes())
 }
 

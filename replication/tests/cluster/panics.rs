@@ -12,7 +12,9 @@ use castor_proto::ids::{ClaimId, Member, NodeName};
 use castor_replication::driver::environment::{
     AsyncUdpSocket, NetworkEnvironment, RecvMeta, Transmit, UdpPoller,
 };
-use castor_replication::driver::{Cluster, EventLoopParts, NetworkConfig, fresh_incarnation};
+use castor_replication::driver::{
+    Cluster, EventLoopParts, NetworkConfig, digest_key, fresh_incarnation,
+};
 
 use crate::{ClusterFixture, is_valid, issue, session, wait_fully_meshed, wait_ready, wait_until};
 
@@ -69,7 +71,7 @@ async fn start_faulty_node(
         silent_seeds: fixture.seeds.len(),
         registry: prometheus::Registry::new(),
         tune: Box::new(|_| {}),
-        digest_key: blake3::derive_key("castor 2026 state digests v1", b"test"),
+        digest_key: digest_key("test"),
         board: Arc::default(),
     };
     let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
