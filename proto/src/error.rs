@@ -173,7 +173,7 @@ pub enum KeyRingError {
         /// Line number, from 1.
         line: usize,
         /// The error and the expected syntax.
-        problem: &'static str,
+        problem: KeyLineError,
     },
     /// The file exceeds the size limit.
     #[error("the file is longer than {max} bytes", max = limits::MAX_KEY_FILE_BYTES)]
@@ -190,6 +190,28 @@ pub enum KeyRingError {
     /// Two lines have the same id.
     #[error("two keys have the id {0:08x}")]
     DuplicateId(u32),
+}
+
+/// Why a line of a key file is not a key. The message states the expected syntax.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum KeyLineError {
+    #[error("a key line begins with `castor-key-v1`")]
+    Prefix,
+    #[error("the second word is `previous`, `current` or `next`")]
+    Role,
+    #[error("the third word is the key's id, eight hex digits")]
+    Id,
+    #[error("the fourth word is when it was made, milliseconds")]
+    Created,
+    #[error("the fifth word is the secret, base64url")]
+    SecretEncoding,
+    #[error("the secret has 32 bytes, so 43 characters")]
+    SecretLength,
+    #[error("the secret is all zeros; make a key with `castor keys rotate`")]
+    ZeroSecret,
+    #[error("a key line has five words")]
+    TrailingWords,
 }
 
 /// The bytes are not an Ed25519 private key.

@@ -98,7 +98,7 @@ impl fmt::Debug for Incarnation {
 
 impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -109,15 +109,10 @@ impl Incarnation {
 
     /// Parses exactly the 32 lowercase hex digits that `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
-        let digit = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-        if text.len() != 32 || !text.bytes().all(digit) {
+        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
             return None;
         }
-        let mut bytes = [0u8; 16];
-        for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-        }
-        Some(Self(bytes))
+        hex::FromHex::from_hex(text).ok().map(Self)
     }
 }
 
@@ -181,7 +176,7 @@ mod tests {
         );
         assert_eq!(Incarnation::parse("07"), None);
         assert_eq!(Incarnation::parse(&"zz".repeat(16)), None);
-        // `from_str_radix` alone would accept a sign.
+        assert_eq!(Incarnation::parse(&"AB".repeat(16)), None);
         assert_eq!(Incarnation::parse(&"+7".repeat(16)), None);
     }
 }

@@ -431,14 +431,9 @@ impl PeerMessage {
 impl std::fmt::Debug for PeerMessage {
     /// Shows only the lane, because bodies contain credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "PeerMessage({:?}, digest ", self.lane())?;
         let digest = blake3::hash(&crate::codec::encode(self));
-        digest
-            .as_bytes()
-            .iter()
-            .take(4)
-            .try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str(")")
+        let digest = hex::encode(&digest.as_bytes()[..4]);
+        write!(f, "PeerMessage({:?}, digest {digest})", self.lane())
     }
 }
 

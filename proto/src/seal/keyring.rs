@@ -15,7 +15,7 @@ use std::fmt;
 use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, Zeroizing};
 
-use crate::error::KeyRingError;
+use crate::error::{KeyLineError, KeyRingError};
 use crate::limits::MAX_KEY_FILE_BYTES;
 use crate::seal::base64url;
 
@@ -196,38 +196,38 @@ impl ClusterKey {
     }
 
     /// Reads a line that [`Self::format_line`] wrote.
-    fn parse_line(line: &str) -> Result<(KeyRole, Self), &'static str> {
+    fn parse_line(line: &str) -> Result<(KeyRole, Self), KeyLineError> {
         let mut fields = line.split_ascii_whitespace();
         if fields.next() != Some(KEY_LINE_PREFIX) {
-            return Err("a key line begins with `castor-key-v1`");
+            return Err(KeyLineError::Prefix);
         }
         let role = fields.next().and_then(KeyRole::parse);
-        let role = role.ok_or("the second word is `previous`, `current` or `next`")?;
+        let role = role.ok_or(KeyLineError::Role)?;
         let id = fields
             .next()
             .filter(|id| id.len() == 8 && id.bytes().all(is_lower_hex));
         let id = id.and_then(|id| u32::from_str_radix(id, 16).ok());
-        let id = id.ok_or("the third word is the key's id, eight hex digits")?;
+        let id = id.ok_or(KeyLineError::Id)?;
         let created = fields
             .next()
             .filter(|field| field.bytes().all(|b| b.is_ascii_digit()));
         let created = created.and_then(|field| field.parse().ok());
-        let created = created.ok_or("the fourth word is when it was made, milliseconds")?;
+        let created = created.ok_or(KeyLineError::Created)?;
         let secret = fields
             .next()
             .and_then(base64url::decode)
             .map(Zeroizing::new);
-        let secret = secret.ok_or("the fifth word is the secret, base64url")?;
+        let secret = secret.ok_or(KeyLineError::SecretEncoding)?;
         let mut copy = Zeroizing::new([0; 32]);
         if secret.len() != copy.len() {
-            return Err("the secret has 32 bytes, so 43 characters");
+            return Err(KeyLineError::SecretLength);
         }
         copy.copy_from_slice(&secret);
         if copy.iter().all(|byte| *byte == 0) {
-            return Err("the secret is all zeros; make a key with `castor keys rotate`");
+            return Err(KeyLineError::ZeroSecret);
         }
         if fields.next().is_some() {
-            return Err("a key line has five words");
+            return Err(KeyLineError::TrailingWords);
         }
         Ok((
             role,
