@@ -25,6 +25,7 @@ use super::hello::{
 };
 use super::peers::{EstablishedLink, LinkCommand, PeerIdentity};
 use super::probe::any_responds;
+use super::protocol_error::ProtocolError;
 use super::queries::QueryEndpoint;
 use super::quic::{self, CODE_CALL_BACK, CODE_PROTOCOL, CODE_REFUSED};
 use super::reader::ConnectionReader;
@@ -88,7 +89,7 @@ async fn handle_hello(
     let incoming = timeout(HELLO_TIMEOUT, read_hello(&connection)).await;
     let (hello, mut reply_stream) = match incoming {
         Ok(Ok(incoming)) => incoming,
-        Ok(Err(reason)) => return reject(&shared, &connection, reason),
+        Ok(Err(error)) => return reject(&shared, &connection, error.reason()),
         Err(_) => return reject(&shared, &connection, "timeout"),
     };
     let verified = peer_certificate(&connection).zip(quic::export_link_secret(&connection));
@@ -180,16 +181,20 @@ fn reject(shared: &NetworkState, connection: &Connection, reason: &str) {
     connection.close(CODE_PROTOCOL, b"no hello");
 }
 
-async fn read_hello(connection: &Connection) -> Result<(Hello, SendStream), &'static str> {
-    let (send, mut receive) = connection.accept_bi().await.map_err(|_| "hello")?;
+async fn read_hello(connection: &Connection) -> Result<(Hello, SendStream), ProtocolError> {
+    let (send, mut receive) = connection
+        .accept_bi()
+        .await
+        .map_err(|_| ProtocolError::InvalidHello)?;
     let hello =
         read_frame(&mut receive, FrameKind::Hello)
             .await
             .map_err(|failure| match failure {
-                FrameReadError::Frame(error) => error.reason(),
-                FrameReadError::Stream(_) => "hello",
+                FrameReadError::Frame(error) => error.into(),
+                FrameReadError::Stream(_) => ProtocolError::InvalidHello,
             })?;
-    let hello = codec::decode(&hello.ok_or("truncated")?).map_err(|_| "hello")?;
+    let hello = codec::decode(&hello.ok_or(ProtocolError::EmptyStream)?)
+        .map_err(|_| ProtocolError::InvalidHello)?;
     Ok((hello, send))
 }
 

@@ -360,7 +360,7 @@ impl<T: Transport> EventLoop<'_, T> {
         }
     }
 
-    fn handle_job(&mut self, (request, reply_tx): Job) {
+    fn handle_job(&mut self, Job { request, reply_tx }: Job) {
         // The caller may have given up already.
         if reply_tx.is_closed() {
             return;

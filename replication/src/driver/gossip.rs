@@ -19,7 +19,7 @@ use super::gossip_keys::{
 };
 use super::gossip_transport::GossipTransport;
 use super::members::{MemberTracker, update_own_state};
-use super::panic_guard::{RestartBackoff, catch_panic};
+use super::panic_guard::{PanicError, RestartBackoff, catch_panic};
 use super::shared::{NetworkState, ReceivedGossip};
 use super::{board, clock, link_report};
 use crate::engine::UpgradeState;
@@ -32,6 +32,23 @@ pub(super) const MAX_GOSSIP_TARGETS: usize = 64;
 const DEAD_NODE_GRACE: Duration = Duration::from_secs(60);
 /// Heartbeat intervals that the failure detector averages over.
 const SAMPLES: usize = 1_000;
+
+/// Why gossip ended while the network was running.
+#[derive(Debug, thiserror::Error)]
+enum GossipError {
+    #[error(transparent)]
+    Panic(#[from] PanicError),
+    #[error(transparent)]
+    Library(anyhow::Error),
+    #[error("without a reason")]
+    LibraryStopped,
+    #[error("nobody tells the phase")]
+    PublisherStopped,
+    #[error("nobody tells the links")]
+    LinkReportStopped,
+    #[error("nobody tells of changes")]
+    MemberTrackerStopped,
+}
 
 /// Runs the protocol until the network stops. When the library ends, by a panic or otherwise, it is started again;
 /// tickets and links are not affected.
@@ -49,7 +66,8 @@ pub(super) async fn run(
         if shared.is_stopping() {
             return;
         }
-        if let Err(why) = result.and_then(|result| result) {
+        if let Err(error) = result.unwrap_or_else(|panic| Err(panic.into())) {
+            let why = error.to_string();
             let pause = backoff.next_delay(started_at);
             // Log reference: cluster/fault
             tracing::error!(why, ?pause, "gossip has ended and starts again");
@@ -70,7 +88,7 @@ async fn run_once(
     shared: &NetworkState,
     transport: &GossipTransport,
     members: &mut MemberTracker,
-) -> Result<(), String> {
+) -> Result<(), GossipError> {
     let mut advertise = shared.advertise.subscribe();
     let initial_keys = [
         (KEY_INCARNATION, shared.me.incarnation.to_string()),
@@ -85,7 +103,7 @@ async fn run_once(
         .map(|(key, value)| (key.to_owned(), value))
         .collect();
     let handle = spawn_chitchat(chitchat_config(shared), initial_keys, transport).await;
-    let handle = handle.map_err(|error| error.to_string())?;
+    let handle = handle.map_err(GossipError::Library)?;
     let removals = shared.removals.borrow().clone();
     update_own_state(shared, &handle, |state| removals.publish(state)).await;
     tokio::select! {
@@ -93,12 +111,12 @@ async fn run_once(
         // The library identifies a process by its address, too.
         _ = advertise.changed() => Ok(()),
         result = handle.termination_watcher() => match result {
-            Ok(()) => Err("without a reason".to_owned()),
-            Err(error) => Err(error.to_string()),
+            Ok(()) => Err(GossipError::LibraryStopped),
+            Err(error) => Err(GossipError::Library(error)),
         },
-        () = publish(shared, &handle) => Err("nobody tells the phase".to_owned()),
-        () = link_report::run(shared) => Err("nobody tells the links".to_owned()),
-        () = members.run(&handle) => Err("nobody tells of changes".to_owned()),
+        () = publish(shared, &handle) => Err(GossipError::PublisherStopped),
+        () = link_report::run(shared) => Err(GossipError::LinkReportStopped),
+        () = members.run(&handle) => Err(GossipError::MemberTrackerStopped),
     }
 }
 

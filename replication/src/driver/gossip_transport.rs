@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use super::clock;
 use super::frames::{FrameReadError, read_frame};
 use super::gossip_wire::{self, LocalProcess};
+use super::protocol_error::ProtocolError;
 use super::shared::{NetworkState, ReceivedGossip};
 
 /// The first byte of a gossip stream, which distinguishes it from a lane.
@@ -121,20 +122,21 @@ async fn write_one(stream: &mut SendStream, frame: &[u8]) -> Option<()> {
 /// Reads one message of a linked peer and hands it to the library.
 ///
 /// # Errors
-/// The reason, when the stream is not one frame with one message.
+/// The stream is not one frame with one message.
 pub(super) async fn receive(
     shared: &NetworkState,
-    (from, address): (&Member, SocketAddr),
+    from: &Member,
+    address: SocketAddr,
     mut stream: RecvStream,
-) -> Result<(), &'static str> {
+) -> Result<(), ProtocolError> {
     let read = read_frame(&mut stream, FrameKind::Gossip);
     let Ok(read) = timeout(RECEIVE_TIMEOUT, read).await else {
         return Ok(());
     };
     let bytes = match read {
         Ok(Some(bytes)) => bytes,
-        Ok(None) => return Err("truncated"),
-        Err(FrameReadError::Frame(error)) => return Err(error.reason()),
+        Ok(None) => return Err(ProtocolError::EmptyStream),
+        Err(FrameReadError::Frame(error)) => return Err(error.into()),
         // The link broke, or the sender gave up.
         Err(FrameReadError::Stream(_)) => return Ok(()),
     };
@@ -145,7 +147,7 @@ pub(super) async fn receive(
         max_version: shared.gossip_version.load(Ordering::Relaxed),
     };
     let message = gossip_wire::decode_filtered(&bytes, local, &mut shared.process_filter())
-        .ok_or("gossip")?;
+        .ok_or(ProtocolError::InvalidGossip)?;
     shared.last_heard.record(from, clock::instant());
     if shared.gossip_in.try_send((address, message)).is_err() {
         shared.metrics.record_gossip_drop();

@@ -63,7 +63,11 @@ pub enum ReplicationError {
     Denied(#[from] CreateTicketError),
 }
 
-pub(super) type Job = (EngineRequest, oneshot::Sender<Reply>);
+/// A request in the queue of the event loop.
+pub(super) struct Job {
+    pub(super) request: EngineRequest,
+    pub(super) reply_tx: oneshot::Sender<Reply>,
+}
 
 /// A command, or a claim whose hints are not resolved yet.
 pub(super) enum EngineRequest {
@@ -255,10 +259,7 @@ impl ReplicationHandle {
     /// # Errors
     /// This node is not in service or is full, or the root session has ended.
     pub async fn create(&self, ticket: NewReusableTicket) -> Result<Created, ReplicationError> {
-        match self
-            .submit(EngineRequest::Command(Command::Create(Box::new(ticket))))
-            .await?
-        {
+        match self.execute(Command::Create(Box::new(ticket))).await? {
             Reply::Created(result) => Ok(result?),
             other => Err(unexpected_reply(&other)),
         }
@@ -269,10 +270,7 @@ impl ReplicationHandle {
     /// # Errors
     /// This node is not in service or is full, or the session has ended.
     pub async fn issue(&self, ticket: NewSingleUseTicket) -> Result<Issued, ReplicationError> {
-        match self
-            .submit(EngineRequest::Command(Command::Issue(Box::new(ticket))))
-            .await?
-        {
+        match self.execute(Command::Issue(Box::new(ticket))).await? {
             Reply::Issued(result) => Ok(result?),
             other => Err(unexpected_reply(&other)),
         }
@@ -290,7 +288,7 @@ impl ReplicationHandle {
         ticket: NewSingleUseTicket,
     ) -> Result<(Created, Result<Issued, CreateTicketError>), ReplicationError> {
         let command = Command::Login(Box::new((session, ticket)));
-        match self.submit(EngineRequest::Command(command)).await? {
+        match self.execute(command).await? {
             Reply::SignedIn(result) => Ok(result?),
             other => Err(unexpected_reply(&other)),
         }
@@ -324,10 +322,7 @@ impl ReplicationHandle {
 
     /// The report for a voter that has restarted (rule 41); `None` if there is none yet.
     pub async fn report_votes(&self, to: NodeName) -> Option<VoteReport> {
-        match self
-            .submit(EngineRequest::Command(Command::ReportVotes(to)))
-            .await
-        {
+        match self.execute(Command::ReportVotes(to)).await {
             Ok(Reply::VoteReport(report)) => report.map(|report| *report),
             _ => None,
         }
@@ -335,10 +330,7 @@ impl ReplicationHandle {
 
     /// Takes a step of voter reconfiguration (rule 43); `None` if replication does not answer.
     pub async fn step_voters(&self, input: VoterInput) -> Option<(VoterRecord, VoterAction)> {
-        match self
-            .submit(EngineRequest::Command(Command::Voters(Box::new(input))))
-            .await
-        {
+        match self.execute(Command::Voters(Box::new(input))).await {
             Ok(Reply::Voters(output)) => Some(*output),
             _ => None,
         }
@@ -354,9 +346,7 @@ impl ReplicationHandle {
         report: VoteReport,
     ) -> Result<(), ReplicationError> {
         let command = Command::RecoverVotes(from, Box::new(report));
-        self.submit(EngineRequest::Command(command))
-            .await
-            .map(|_| ())
+        self.execute(command).await.map(|_| ())
     }
 
     /// Lets this node become ready although it was refused or has not reached the expected majority
@@ -365,9 +355,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn start_alone(&self) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::StartAlone))
-            .await
-            .map(|_| ())
+        self.execute(Command::StartAlone).await.map(|_| ())
     }
 
     /// Rotates the refresh token with the number `presented` (rule 37). If it was replaced long
@@ -382,7 +370,7 @@ impl ReplicationHandle {
         presented: u64,
     ) -> Result<Result<TokenRotation, Destroyed>, ReplicationError> {
         let command = Command::Refresh { key, presented };
-        match self.submit(EngineRequest::Command(command)).await? {
+        match self.execute(command).await? {
             Reply::Refreshed(refreshed) => Ok(Ok(refreshed)),
             Reply::Destroyed(destroyed) => Ok(Err(destroyed)),
             other => Err(unexpected_reply(&other)),
@@ -405,10 +393,7 @@ impl ReplicationHandle {
         if !self.is_authentic(id) {
             return None;
         }
-        match self
-            .submit(EngineRequest::Command(Command::Peek(id.key())))
-            .await
-        {
+        match self.execute(Command::Peek(id.key())).await {
             Ok(Reply::Peeked(body)) => body,
             _ => None,
         }
@@ -448,10 +433,10 @@ impl ReplicationHandle {
         reason: DestroyReason,
     ) -> Result<Destroyed, ReplicationError> {
         if !self.store.has_body(&key) {
-            self.submit(EngineRequest::Command(Command::Find {
+            self.execute(Command::Find {
                 key,
                 wait_for_all: false,
-            }))
+            })
             .await?;
         }
         let hard_expiry = self.store.find(&key).map_or_else(
@@ -478,7 +463,7 @@ impl ReplicationHandle {
             hard_expiry,
             reason,
         };
-        match self.submit(EngineRequest::Command(command)).await? {
+        match self.execute(command).await? {
             Reply::Destroyed(destroyed) => Ok(destroyed),
             other => Err(unexpected_reply(&other)),
         }
@@ -493,12 +478,9 @@ impl ReplicationHandle {
         key: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
     ) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::LogoutsSent {
-            key,
-            services,
-        }))
-        .await
-        .map(|_| ())
+        self.execute(Command::LogoutsSent { key, services })
+            .await
+            .map(|_| ())
     }
 
     /// Adds visited services to a session. The change is replicated asynchronously.
@@ -510,12 +492,9 @@ impl ReplicationHandle {
         key: TicketKey,
         services: Vec<(ServiceKey, ServiceUse)>,
     ) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::AdoptServices {
-            key,
-            services,
-        }))
-        .await
-        .map(|_| ())
+        self.execute(Command::AdoptServices { key, services })
+            .await
+            .map(|_| ())
     }
 
     /// Records a use of a session or grant. The change is replicated asynchronously.
@@ -523,9 +502,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn touch(&self, key: TicketKey) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::Touch(key)))
-            .await
-            .map(|_| ())
+        self.execute(Command::Touch(key)).await.map(|_| ())
     }
 
     /// Counts a failed login against these keys, locally at once and on the peers asynchronously
@@ -540,10 +517,10 @@ impl ReplicationHandle {
         wait: Duration,
     ) -> Result<(), ReplicationError> {
         let (reply_tx, reply) = oneshot::channel();
-        let job = (
-            EngineRequest::Command(Command::RecordFailure(keys)),
+        let job = Job {
+            request: EngineRequest::Command(Command::RecordFailure(keys)),
             reply_tx,
-        );
+        };
         self.jobs
             .send_timeout(job, wait)
             .await
@@ -559,9 +536,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn clear_failures(&self, keys: Vec<FailureKey>) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::ClearFailures(keys)))
-            .await
-            .map(|_| ())
+        self.execute(Command::ClearFailures(keys)).await.map(|_| ())
     }
 
     /// Returns the status of this node and its peers.
@@ -569,7 +544,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn status(&self) -> Result<EngineStatus, ReplicationError> {
-        match self.submit(EngineRequest::Command(Command::Status)).await? {
+        match self.execute(Command::Status).await? {
             Reply::Status(status) => Ok(*status),
             other => Err(unexpected_reply(&other)),
         }
@@ -580,9 +555,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn drain(&self) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::Drain))
-            .await
-            .map(|_| ())
+        self.execute(Command::Drain).await.map(|_| ())
     }
 
     /// Cancels a drain and returns to service.
@@ -590,9 +563,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn resume(&self) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::Resume))
-            .await
-            .map(|_| ())
+        self.execute(Command::Resume).await.map(|_| ())
     }
 
     /// Removes a node that is permanently gone, here and on every node that is reachable while this
@@ -601,10 +572,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn remove_member(&self, node: NodeName) -> Result<MemberRemoval, ReplicationError> {
-        match self
-            .submit(EngineRequest::Command(Command::Remove(node)))
-            .await?
-        {
+        match self.execute(Command::Remove(node)).await? {
             Reply::Removal(removal) => Ok(removal),
             other => Err(unexpected_reply(&other)),
         }
@@ -616,10 +584,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn finish_upgrade(&self) -> Result<Vec<NodeName>, ReplicationError> {
-        match self
-            .submit(EngineRequest::Command(Command::FinishUpgrade))
-            .await?
-        {
+        match self.execute(Command::FinishUpgrade).await? {
             Reply::Upgrade { behind } => Ok(behind),
             other => Err(unexpected_reply(&other)),
         }
@@ -631,7 +596,7 @@ impl ReplicationHandle {
     /// # Errors
     /// The node is overloaded, or replication has stopped.
     pub async fn restore(&self, entries: Vec<Entry>, done: bool) -> Result<(), ReplicationError> {
-        self.submit(EngineRequest::Command(Command::Restore { entries, done }))
+        self.execute(Command::Restore { entries, done })
             .await
             .map(|_| ())
     }
@@ -685,10 +650,17 @@ impl ReplicationHandle {
             .any(|key| id.is_genuine(key.subkey(KeyPurpose::TicketCheck)))
     }
 
-    pub(super) async fn submit(&self, request: EngineRequest) -> Result<Reply, ReplicationError> {
+    pub(super) fn execute(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Reply, ReplicationError>> {
+        self.submit(EngineRequest::Command(command))
+    }
+
+    async fn submit(&self, request: EngineRequest) -> Result<Reply, ReplicationError> {
         let (reply_tx, reply) = oneshot::channel();
         self.jobs
-            .try_send((request, reply_tx))
+            .try_send(Job { request, reply_tx })
             .map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => ReplicationError::Busy,
                 mpsc::error::TrySendError::Closed(_) => ReplicationError::Stopped,

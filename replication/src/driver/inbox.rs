@@ -267,7 +267,7 @@ mod tests {
         };
         let served = catch_panic(inbox.serve(engine, PanickingTransport, events));
         let (served, first) = tokio::join!(served, before_panic);
-        assert!(served.unwrap_err().contains("it breaks"));
+        assert!(served.unwrap_err().to_string().contains("it breaks"));
 
         let next = fresh_incarnation().unwrap();
         inbox.prepare_restart(next);

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use castor_proto::codec;
-use castor_proto::error::{FrameError, SealError};
+use castor_proto::error::{FrameError, OpenError, SealError};
 use castor_proto::frame::{self, FrameKind};
 use castor_proto::ids::Member;
 use castor_proto::message::{self, Lane, PeerMessage};
@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::clock;
 use super::frames::{FrameReadError, read_frame};
 use super::link_metrics::TrafficCounters;
+use super::protocol_error::ProtocolError;
 use super::queue::LaneQueue;
 use super::shared::NetworkState;
 use super::transport::NetEvent;
@@ -181,7 +182,8 @@ impl LaneReader {
                     // Waits while the engine is behind: the peer's writer stops, then its queue fills.
                     lane.shared.emit(NetEvent::Messages(from, messages)).await;
                 }
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.reason();
                     lane.shared.metrics.record_rejection(reason);
                     if lane.shared.should_log(reason) {
                         // Log reference: cluster/protocol
@@ -203,7 +205,7 @@ impl LaneReader {
     async fn open_or_offload(
         lane: &Arc<Self>,
         envelope: Vec<u8>,
-    ) -> Option<Result<Vec<PeerMessage>, &'static str>> {
+    ) -> Option<Result<Vec<PeerMessage>, ProtocolError>> {
         let threads = lane.shared.config.environment.threads;
         if envelope.len() < OFFLOAD_THRESHOLD_BYTES || !threads {
             return Some(lane.open(envelope));
@@ -213,7 +215,7 @@ impl LaneReader {
         opened.await.ok()
     }
 
-    fn open(&self, envelope: Vec<u8>) -> Result<Vec<PeerMessage>, &'static str> {
+    fn open(&self, envelope: Vec<u8>) -> Result<Vec<PeerMessage>, ProtocolError> {
         let expected = ExpectedHeader {
             cluster: self.shared.cluster_tag,
             sender: &self.peer.node,
@@ -223,27 +225,26 @@ impl LaneReader {
             link: &self.link,
         };
         let ring = self.shared.ring.load();
-        let opened =
-            open_envelope(envelope, &ring, &self.key, &expected).map_err(|error| error.reason())?;
+        let opened = open_envelope(envelope, &ring, &self.key, &expected)?;
         if opened.version != self.version {
-            return Err("version");
+            return Err(OpenError::Version(opened.version.number()).into());
         }
         self.guard
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .accept(self.lane, opened.sequence)
-            .map_err(|error| error.reason())?;
-        let messages: Vec<PeerMessage> = codec::decode(&opened.payload).map_err(|_| "decode")?;
+            .accept(self.lane, opened.sequence)?;
+        let messages: Vec<PeerMessage> =
+            codec::decode(&opened.payload).map_err(|_| OpenError::Decode)?;
         if !opened.signed && messages.iter().any(PeerMessage::is_signed) {
-            return Err("signature");
+            return Err(OpenError::Signature.into());
         }
         if !messages.iter().all(PeerMessage::is_valid) {
-            return Err("limit");
+            return Err(ProtocolError::LimitExceeded);
         }
         if messages.iter().all(|message| message.lane() == self.lane) {
             Ok(messages)
         } else {
-            Err("decode")
+            Err(OpenError::Decode.into())
         }
     }
 }

@@ -224,13 +224,13 @@ async fn serve(
                 link.connection.close(CODE_LEAVING, b"leaving");
                 return ConnectionEnd::Stopping;
             }
-            Ok(()) = credentials.changed() => match link.is_inbound {
-                true => {
+            Ok(()) = credentials.changed() => {
+                if link.is_inbound {
                     tasks.spawn(shared.fuse.guard(request_renewal(Arc::clone(shared), link.address)));
                     continue;
                 }
-                false => renew(shared, link, link.address, &mut lanes).await,
-            },
+                renew(shared, link, link.address, &mut lanes).await
+            }
             Some(command) = commands.recv() => match command {
                 LinkCommand::Renew(address) => renew(shared, link, address, &mut lanes).await,
                 LinkCommand::Replace(mut next) => {

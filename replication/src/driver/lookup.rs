@@ -3,7 +3,7 @@
 
 use castor_proto::ticket::{TicketId, TicketKey};
 
-use super::handle::{EngineRequest, ReplicationHandle};
+use super::handle::ReplicationHandle;
 use crate::engine::{Command, Reply, StoredTicket, TicketLiveness};
 
 /// One query each for an unknown ticket, an unknown session, and an apparently idle ticket.
@@ -63,7 +63,7 @@ impl ReplicationHandle {
                 key: subject,
                 wait_for_all,
             };
-            let reply = self.submit(EngineRequest::Command(command)).await;
+            let reply = self.execute(command).await;
             complete &= matches!(reply, Ok(Reply::Found { complete: true, .. }));
             unanimous &= complete && matches!(reply, Ok(Reply::Found { absent: 0, .. }));
         }

@@ -52,6 +52,7 @@ mod panic_guard;
 mod peers;
 pub mod pki;
 mod probe;
+mod protocol_error;
 mod queries;
 mod queue;
 mod quic;

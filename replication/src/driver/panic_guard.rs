@@ -22,11 +22,29 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A component that ran for this long is not in a crash loop.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
+/// A caught panic.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum PanicError {
+    #[error("panic: {0}")]
+    Message(String),
+    /// The payload is not a string.
+    #[error("panic: without a word")]
+    Opaque,
+}
+
+impl PanicError {
+    fn from_payload(payload: &(dyn Any + Send)) -> Self {
+        let text = payload.downcast_ref::<&str>().copied();
+        let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        text.map_or(Self::Opaque, |text| Self::Message(text.to_owned()))
+    }
+}
+
 /// Runs a future to its end.
 ///
 /// # Errors
-/// The message of its panic.
-pub(super) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String> {
+/// The future panicked.
+pub(super) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, PanicError> {
     let mut future = pin!(future);
     poll_fn(|cx| poll_catching(future.as_mut(), cx)).await
 }
@@ -34,17 +52,11 @@ pub(super) async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T,
 fn poll_catching<F: Future>(
     future: Pin<&mut F>,
     cx: &mut Context<'_>,
-) -> Poll<Result<F::Output, String>> {
+) -> Poll<Result<F::Output, PanicError>> {
     match catch_unwind(AssertUnwindSafe(|| future.poll(cx))) {
         Ok(poll) => poll.map(Ok),
-        Err(panic) => Poll::Ready(Err(panic_message(&*panic))),
+        Err(panic) => Poll::Ready(Err(PanicError::from_payload(&*panic))),
     }
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    format!("panic: {}", text.unwrap_or("without a word"))
 }
 
 /// Blown by the first panic among the futures that it guards; from then on none of them runs any
@@ -64,8 +76,8 @@ impl PanicFuse {
                 }
                 match poll_catching(future.as_mut(), cx) {
                     Poll::Ready(Ok(output)) => Poll::Ready(output),
-                    Poll::Ready(Err(message)) => {
-                        fuse.send_replace(Some(message));
+                    Poll::Ready(Err(panic)) => {
+                        fuse.send_replace(Some(panic.to_string()));
                         Poll::Pending
                     }
                     Poll::Pending => Poll::Pending,
@@ -118,7 +130,10 @@ mod tests {
     async fn panic_is_reported_and_halts_guarded_tasks() {
         assert_eq!(catch_panic(async { 7 }).await, Ok(7));
         let panicked = catch_panic(async { panic!("of {}", "glass") }).await;
-        assert_eq!(panicked, Err::<(), _>("panic: of glass".to_owned()));
+        assert_eq!(
+            panicked,
+            Err::<(), _>(PanicError::Message("of glass".to_owned()))
+        );
 
         let fuse = PanicFuse::default();
         assert_eq!(fuse.guard(async { 7 }).await, 7);

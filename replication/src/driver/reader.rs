@@ -196,8 +196,11 @@ impl ConnectionReader {
             let shared = Arc::clone(&self.shared);
             let (member, address) = (self.peer.member.clone(), self.peer.advertise);
             tasks.spawn(self.shared.fuse.guard(async move {
-                let received = gossip_transport::receive(&shared, (&member, address), stream).await;
-                received.map_or_else(StreamEvent::Invalid, |()| StreamEvent::Ended)
+                let received = gossip_transport::receive(&shared, &member, address, stream).await;
+                match received {
+                    Ok(()) => StreamEvent::Ended,
+                    Err(error) => StreamEvent::Invalid(error.reason()),
+                }
             }));
             return;
         }

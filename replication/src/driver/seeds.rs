@@ -108,7 +108,15 @@ fn next_lookup(last: Instant, linked: bool) -> Instant {
     }
 }
 
-type LookupResult = Result<Vec<SocketAddr>, String>;
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error("it takes too long")]
+    Timeout,
+    #[error(transparent)]
+    Resolver(std::io::Error),
+}
+
+type LookupResult = Result<Vec<SocketAddr>, LookupError>;
 
 fn start_lookups(
     shared: &NetworkState,
@@ -122,8 +130,8 @@ fn start_lookups(
         let text = name.text.clone();
         let result = async move {
             let result = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(text)).await;
-            let result = result.map_err(|_| "it takes too long".to_owned());
-            let result = result.and_then(|result| result.map_err(|error| error.to_string()));
+            let result = result.map_err(|_| LookupError::Timeout);
+            let result = result.and_then(|result| result.map_err(LookupError::Resolver));
             (
                 index,
                 result.map(|addresses| addresses.map(canonical).collect()),
@@ -167,7 +175,7 @@ impl ResolvedName {
     /// A failed look-up keeps the addresses of the last one.
     fn set_result(&mut self, result: LookupResult) {
         self.is_pending = false;
-        match result {
+        match result.map_err(|error| error.to_string()) {
             Ok(addresses) => {
                 self.addresses = addresses;
                 self.last_error = None;

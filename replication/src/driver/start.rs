@@ -415,9 +415,11 @@ impl Supervisor {
         self.report_started(Ok(address));
         let outcome = tokio::select! {
             served = catch_panic(self.inbox.serve(engine, network.clone(), events)) => {
-                served.map_or_else(RunOutcome::EngineFailed, |overruled| {
-                    if overruled { RunOutcome::ClockOverruled } else { RunOutcome::Stopped }
-                })
+                match served {
+                    Ok(overruled) if overruled => RunOutcome::ClockOverruled,
+                    Ok(_) => RunOutcome::Stopped,
+                    Err(panic) => RunOutcome::EngineFailed(panic.to_string()),
+                }
             }
             why = network.wait_for_panic() => RunOutcome::NetworkPanicked(why),
             _ = &mut self.stopping => RunOutcome::Stopped,
