@@ -10,6 +10,19 @@ pub type Micros = u64;
 /// One millisecond in the engine's unit of time.
 pub const MS: Micros = 1_000;
 
+/// The shortest and the longest duration of a timeout or backoff.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DelayBounds {
+    pub low: Micros,
+    pub high: Micros,
+}
+
+impl DelayBounds {
+    pub const fn new(low: Micros, high: Micros) -> Self {
+        Self { low, high }
+    }
+}
+
 /// The default limit on the total size of all tickets: 8 GiB.
 pub const DEFAULT_MAX_BYTES: u64 = 8 << 30;
 
@@ -40,18 +53,18 @@ pub struct Config {
     pub ack_timeout: Micros,
     /// Bounds of the timeout for a member to store a service or proxy ticket (rule 3): 150 ms to 1
     /// s.
-    pub store_timeout: (Micros, Micros),
+    pub store_timeout: DelayBounds,
     /// Bounds of the timeout for a member's vote on a claim (rule 7): 30 ms to 1 s.
-    pub claim_timeout: (Micros, Micros),
+    pub claim_timeout: DelayBounds,
     /// Bounds of the delay before a fallback ballot (rule 7): 5 ms to 40 ms.
-    pub backoff: (Micros, Micros),
+    pub backoff: DelayBounds,
     /// Time limit of a whole claim (rule 7). Default 2 s.
     pub claim_deadline: Micros,
     /// Bounds of the timeout for looking up a ticket at other nodes (rule 8): 300 ms to 1 s.
-    pub find_timeout: (Micros, Micros),
+    pub find_timeout: DelayBounds,
     /// Bounds of the timeout for querying other nodes for a session's last use (rule 17): 200 ms to
     /// 1 s.
-    pub idle_timeout: (Micros, Micros),
+    pub idle_timeout: DelayBounds,
     /// How long a retry of the request that consumed a ticket gets the same response (rule 8).
     /// Default 5 s.
     pub replay_ms: u64,
@@ -154,12 +167,12 @@ impl Config {
             first_start: false,
             digest_key,
             ack_timeout: 1_000 * MS,
-            store_timeout: (150 * MS, 1_000 * MS),
-            claim_timeout: (30 * MS, 1_000 * MS),
-            backoff: (5 * MS, 40 * MS),
+            store_timeout: DelayBounds::new(150 * MS, 1_000 * MS),
+            claim_timeout: DelayBounds::new(30 * MS, 1_000 * MS),
+            backoff: DelayBounds::new(5 * MS, 40 * MS),
             claim_deadline: 2_000 * MS,
-            find_timeout: (300 * MS, 1_000 * MS),
-            idle_timeout: (200 * MS, 1_000 * MS),
+            find_timeout: DelayBounds::new(300 * MS, 1_000 * MS),
+            idle_timeout: DelayBounds::new(200 * MS, 1_000 * MS),
             replay_ms: 5_000,
             tolerance_ms: 2_000,
             idle_grace_ms: 600_000,

@@ -49,7 +49,7 @@ use castor_proto::rounds::{DigestResponse, ReplicationPosition};
 
 pub use bootstrap::start_alone::StartBlocked;
 pub use clock::wall_time::{HostClock, WallOffset};
-pub use config::{Config, DEFAULT_MAX_BYTES, EngineTuning, MS, Micros};
+pub use config::{Config, DEFAULT_MAX_BYTES, DelayBounds, EngineTuning, MS, Micros};
 pub use consensus::codes::AcceptorSet;
 pub use consensus::single_use::{Code, OneTimeToken, Value};
 pub use consensus::vote_recovery::VoteReport;
@@ -360,7 +360,7 @@ impl Engine {
             Command::Create(ticket) => {
                 self.create(command_id, *ticket);
             }
-            Command::Login(ticket) => self.log_in(command_id, *ticket),
+            Command::Login(login) => self.log_in(command_id, login.0, login.1),
             Command::Issue(ticket) => self.issue(command_id, *ticket),
             Command::Claim {
                 key,

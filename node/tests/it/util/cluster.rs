@@ -22,7 +22,7 @@ use castor_proto::message::Phase;
 use castor_proto::voters::{VoterList, VoterRecord};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, EventLoopParts, NetEvent, Readiness, ReplicationHandle};
-use castor_replication::engine::{GossipMember, MfaQuorum, VoterEvent, VoterInput};
+use castor_replication::engine::{DelayBounds, GossipMember, MfaQuorum, VoterEvent, VoterInput};
 use castor_saml_idp::SamlIdp;
 use castor_sso::sign_in::Sso;
 use castor_util::clock::Rng;
@@ -394,7 +394,7 @@ fn tune_engine(parts: &mut EventLoopParts, options: &ClusterOptions) {
         default_tune(engine);
         engine.first_start = true;
         // After this timeout a ticket is stored on its issuer alone, which a busy machine must not cause.
-        engine.store_timeout = (5_000_000, 5_000_000);
+        engine.store_timeout = DelayBounds::new(5_000_000, 5_000_000);
         if let Some(change) = change {
             change(engine);
         }

@@ -339,7 +339,7 @@ impl HashTree<'_> {
             let shard = part.cursor.shard;
             let last = part.digests.last().map(|(bucket, _)| *bucket);
             let end = if part.more { last } else { None };
-            let range = (part.cursor.bucket, end.unwrap_or(u32::MAX));
+            let range = part.cursor.bucket..=end.unwrap_or(u32::MAX);
             let differing =
                 self.indexed
                     .digests()

@@ -9,6 +9,7 @@
 //! so a digest matches if it is equal under any cutoff that the peer may have.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use castor_proto::ids::TicketTime;
 
@@ -228,7 +229,7 @@ impl StoreDigests {
     pub(crate) fn differing_buckets(
         &self,
         shard: u8,
-        (first, last): (u32, u32),
+        range: RangeInclusive<u32>,
         remote: &[(u32, u128)],
         cutoffs: &CandidateCutoffs,
     ) -> Vec<u32> {
@@ -236,11 +237,14 @@ impl StoreDigests {
             return Vec::new();
         };
         let remote: BTreeMap<u32, u128> = remote.iter().copied().collect();
-        if first > last {
+        if range.is_empty() {
             return Vec::new();
         }
-        let local_buckets = shard.buckets.range(first..=last).map(|(bucket, _)| *bucket);
-        let remote_buckets = remote.range(first..=last).map(|(bucket, _)| *bucket);
+        let local_buckets = shard
+            .buckets
+            .range(range.clone())
+            .map(|(bucket, _)| *bucket);
+        let remote_buckets = remote.range(range).map(|(bucket, _)| *bucket);
         let all: BTreeSet<u32> = local_buckets.chain(remote_buckets).collect();
         let differs = |bucket: &u32| {
             let remote = remote.get(bucket).copied().unwrap_or(0);

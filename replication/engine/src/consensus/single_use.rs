@@ -314,7 +314,7 @@ impl SingleUseTickets {
     }
 
     /// Merges another voter's [`SingleUseTickets::deleted_votes`].
-    pub(crate) fn merge_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
+    pub(crate) fn merge_deleted_votes(&mut self, step: u64, until: WallMs) {
         self.last_deleted_step = self.last_deleted_step.max(step);
         self.last_deleted_value = self.last_deleted_value.max(until);
     }

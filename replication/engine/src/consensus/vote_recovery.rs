@@ -226,7 +226,8 @@ impl Engine {
         if !is_own || !self.config.is_voter(&from) || !self.wall_clock.is_confirmed() {
             return;
         }
-        self.single_use.merge_deleted_votes(report.deleted);
+        let (step, until) = report.deleted;
+        self.single_use.merge_deleted_votes(step, until);
         for token in &report.voted {
             self.votes.mark(*token, None);
         }

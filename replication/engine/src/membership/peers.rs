@@ -13,7 +13,7 @@ use castor_proto::ticket::TicketKey;
 use castor_proto::version::WireVersion;
 
 use crate::clock::wall_time::HostClock;
-use crate::config::{MS, Micros};
+use crate::config::{DelayBounds, MS, Micros};
 use crate::membership::violations::ViolationCounter;
 use crate::stream::log::{StreamCursor, StreamGap};
 
@@ -318,13 +318,13 @@ impl PeerTable {
     }
 
     /// How long to wait for these members.
-    pub(crate) fn timeout_for(&self, members: &[Member], (low, high): (Micros, Micros)) -> Micros {
+    pub(crate) fn timeout_for(&self, members: &[Member], bounds: DelayBounds) -> Micros {
         let slowest = members
             .iter()
             .filter_map(|m| self.by_member(m))
             .map(|peer| peer.round_trip_timeout())
             .max();
-        slowest.unwrap_or(low).clamp(low, high)
+        slowest.unwrap_or(bounds.low).clamp(bounds.low, bounds.high)
     }
 
     pub(crate) fn reachable(&self) -> Vec<Member> {

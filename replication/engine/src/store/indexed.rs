@@ -111,9 +111,14 @@ impl IndexedStore {
         match body {
             // The entry is new, so the change has its whole state.
             DeltaBody::New { idle_ms } if change.inserted => {
-                let idle_state = (entry.last_used, idle_ms);
                 let destroyed = entry.destroyed.is_some();
-                self.schedule_expiry_with(entry.key, entry.hard_expiry, destroyed, idle_state);
+                self.schedule_expiry_with(
+                    entry.key,
+                    entry.hard_expiry,
+                    destroyed,
+                    entry.last_used,
+                    idle_ms,
+                );
             }
             _ if change.inserted || change.old_expiry.is_some() => {
                 self.schedule_expiry(entry.key);
@@ -141,9 +146,9 @@ impl IndexedStore {
         };
         let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
         let body = body.and_then(|bytes| BodySummary::decode(bytes).ok());
-        let idle_state = (entry.last_used, body.map_or(0, |body| body.idle_ms));
+        let idle_ms = body.map_or(0, |body| body.idle_ms);
         let destroyed = entry.destroyed.is_some();
-        self.schedule_expiry_with(key, entry.hard_expiry, destroyed, idle_state);
+        self.schedule_expiry_with(key, entry.hard_expiry, destroyed, entry.last_used, idle_ms);
     }
 
     fn schedule_expiry_with(
@@ -151,7 +156,8 @@ impl IndexedStore {
         key: TicketKey,
         hard_expiry: TicketTime,
         destroyed: bool,
-        (last_used, idle_ms): (TicketTime, u64),
+        last_used: TicketTime,
+        idle_ms: u64,
     ) {
         let hard_deadline = hard_expiry + 2 * self.tolerance_ms;
         let can_idle_out = idle_ms > 0 && !destroyed;

@@ -62,10 +62,14 @@ impl UserIndex {
         let change = |name: &str| {
             let (set, user_hash) = self.locate(name);
             let entry = index_entry(user_hash, session.0);
-            set.write(|entries| match started {
-                true if entries.insert(entry) => SESSION_BYTES,
-                false if entries.remove(&entry) => -SESSION_BYTES,
-                _ => 0,
+            set.write(|entries| {
+                if started && entries.insert(entry) {
+                    SESSION_BYTES
+                } else if !started && entries.remove(&entry) {
+                    -SESSION_BYTES
+                } else {
+                    0
+                }
             })
         };
         change(owner.principal) + owner.aliases.into_iter().map(change).sum::<i64>()

@@ -47,7 +47,7 @@ impl Engine {
     /// Stops waiting for a member that will never acknowledge, and counts it as missing. Completes
     /// the commands that waited only for it.
     pub(crate) fn release_waits(&mut self, member: &Member) {
-        for (op, lost) in self.stream.acknowledge(member, (0, u64::MAX), true) {
+        for (op, lost) in self.stream.acknowledge(member, 0, u64::MAX, true) {
             self.finish_acks(op, lost);
         }
     }

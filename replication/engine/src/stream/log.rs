@@ -212,7 +212,8 @@ impl DeltaLog {
     pub(crate) fn acknowledge(
         &mut self,
         peer: &Member,
-        (start, seq): (u64, u64),
+        start: u64,
+        seq: u64,
         is_lost: bool,
     ) -> Vec<(u64, usize)> {
         let mut done = Vec::new();

@@ -248,7 +248,7 @@ impl Engine {
             self.repair_gap(from);
         }
         // This acknowledgement was lost with an earlier link.
-        for (op, lost) in self.stream.acknowledge(from, (old_start, have), false) {
+        for (op, lost) in self.stream.acknowledge(from, old_start, have, false) {
             self.finish_acks(op, lost);
         }
     }
@@ -297,7 +297,7 @@ impl Engine {
         let lag = out.lag_since.map_or(0, |since| mono.saturating_sub(since));
         peer.lagging &= lag >= ack_timeout;
         let start = peer.out.start;
-        for (op, lost) in self.stream.acknowledge(from, (start, applied), false) {
+        for (op, lost) in self.stream.acknowledge(from, start, applied, false) {
             self.finish_acks(op, lost);
         }
     }

@@ -54,7 +54,8 @@ impl Engine {
     pub(crate) fn log_in(
         &mut self,
         command_id: u64,
-        (session, ticket): (NewReusableTicket, NewSingleUseTicket),
+        session: NewReusableTicket,
+        ticket: NewSingleUseTicket,
     ) {
         self.logins.0.insert(command_id, PartialLogin::default());
         if let Some(session) = self.create(command_id, session) {

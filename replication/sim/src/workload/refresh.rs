@@ -101,7 +101,8 @@ impl Workload {
         &mut self,
         world: &World,
         request: &OpenRequest,
-        (grant, presented): (SessionIndex, u64),
+        grant: SessionIndex,
+        presented: u64,
         next: u64,
     ) {
         let record = self.ledger.grants.entry(grant).or_default();

@@ -84,7 +84,7 @@ impl Workload {
                 ClientOp::Refresh(grant, presented, _),
                 Reply::Refreshed(TokenRotation::Next(next)),
             ) => {
-                self.record_refresh(world, request, (*grant, *presented), *next);
+                self.record_refresh(world, request, *grant, *presented, *next);
                 self.ledger.successes += 1;
                 None
             }

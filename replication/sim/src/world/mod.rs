@@ -47,7 +47,7 @@ pub type ProcessId = u64;
 /// An event in the queue.
 enum SimEvent {
     Deliver {
-        from: (ProcessId, Member),
+        from: network::Sender,
         to: usize,
         bytes: Vec<u8>,
         process: ProcessId,

@@ -67,6 +67,13 @@ fn vote_loss(message: &PeerMessage, loss: u64) -> u64 {
     }
 }
 
+/// The process that sent a message.
+#[derive(Clone)]
+pub(super) struct Sender {
+    process: ProcessId,
+    member: Member,
+}
+
 impl World {
     /// Whether messages get from `a` to `b`.
     pub fn linked(&self, a: usize, b: usize) -> bool {
@@ -113,7 +120,11 @@ impl World {
         let (Some(sender), Some(receiver)) = (&self.nodes[from], &self.nodes[index]) else {
             return;
         };
-        let (process, from) = (receiver.process, (sender.process, sender.member.clone()));
+        let process = receiver.process;
+        let from = Sender {
+            process: sender.process,
+            member: sender.member.clone(),
+        };
         if duplicated {
             self.schedule_delivery(from.clone(), index, bytes.clone(), process, profile);
         }
@@ -122,7 +133,7 @@ impl World {
 
     fn schedule_delivery(
         &mut self,
-        from: (ProcessId, Member),
+        from: Sender,
         to: usize,
         bytes: Vec<u8>,
         process: ProcessId,
@@ -146,9 +157,9 @@ impl World {
         clippy::expect_used,
         reason = "what was encoded decodes, or the wire is broken"
     )]
-    pub(super) fn deliver(&mut self, from: &(ProcessId, Member), to: usize, bytes: &[u8]) {
+    pub(super) fn deliver(&mut self, from: &Sender, to: usize, bytes: &[u8]) {
         self.trace
-            .hash_event(&[self.now, to as u64, from.0], String::new);
+            .hash_event(&[self.now, to as u64, from.process], String::new);
         self.trace.hash_bytes(bytes);
         for message in codec::decode::<Vec<PeerMessage>>(bytes).expect("what was encoded decodes") {
             assert!(
@@ -156,24 +167,19 @@ impl World {
                 "an engine sends only messages within the limits"
             );
             self.trace.log(self.now, || {
-                format!("{:?} to {to}: {}", from.1, describe(&message))
+                format!("{:?} to {to}: {}", from.member, describe(&message))
             });
             self.delivered += 1;
             self.observe_delivery(from, to, &message);
-            self.input(to, Input::Message(from.1.clone(), message));
+            self.input(to, Input::Message(from.member.clone(), message));
         }
     }
 
-    fn observe_delivery(
-        &mut self,
-        (peer, from): &(ProcessId, Member),
-        to: usize,
-        message: &PeerMessage,
-    ) {
+    fn observe_delivery(&mut self, from: &Sender, to: usize, message: &PeerMessage) {
         let Some(node) = &self.nodes[to] else {
             return;
         };
-        let (peer, origin) = (*peer, node.process);
+        let (peer, origin) = (from.process, node.process);
         match message {
             _ if !self.recording => {}
             PeerMessage::DeltasAck { applied, .. } => {
@@ -190,7 +196,7 @@ impl World {
                     have: *have,
                 })
             }
-            PeerMessage::RoundReply { .. } if node.engine.is_comparing(from) => {
+            PeerMessage::RoundReply { .. } if node.engine.is_comparing(&from.member) => {
                 self.observed
                     .push(ObservedMessage::Compared { origin, peer });
             }

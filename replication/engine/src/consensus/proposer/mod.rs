@@ -13,7 +13,7 @@ use castor_proto::ids::{Ballot, ClaimId, Member, NodeName};
 use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{BodySummary, TicketBody, TicketKey};
 
-use crate::config::Micros;
+use crate::config::{DelayBounds, Micros};
 use crate::timers::Timer;
 use crate::{ClaimOutcome, Engine, Reply, stats};
 use search::TicketSearch;
@@ -105,26 +105,7 @@ impl ClaimOp {
                     was_known: true,
                 };
             }
-            Vote::Refused(VoteRefusal::Destroyed) => {
-                return ProposerStep::End(ClaimOutcome::Destroyed);
-            }
-            Vote::Refused(reason) => {
-                let refusers = match reason {
-                    VoteRefusal::NotInView => Some(&mut self.abstaining),
-                    VoteRefusal::Expired => Some(&mut self.reported_expired),
-                    _ => None,
-                };
-                if let Some(refusers) = refusers.filter(|refusers| !refusers.contains(from)) {
-                    refusers.push(from.clone());
-                }
-                // The remaining members cannot form a majority.
-                if self.reported_expired.len() + majority > body.view.len() {
-                    return ProposerStep::End(ClaimOutcome::Expired);
-                }
-                if matches!(&self.stage, ClaimStage::Opening { issuer } if issuer == from) {
-                    return ProposerStep::FallBack;
-                }
-            }
+            Vote::Refused(reason) => return self.apply_refusal(body, from, reason),
             Vote::Outbid(ballot) => {
                 self.round = self.round.max(ballot.round);
                 if self.stage.is_outbid_by(ballot) {
@@ -170,6 +151,32 @@ impl ClaimOp {
                     }
                 }
             }
+        }
+        ProposerStep::Wait
+    }
+
+    fn apply_refusal(
+        &mut self,
+        body: &TicketBody,
+        from: &Member,
+        reason: VoteRefusal,
+    ) -> ProposerStep {
+        let refusers = match reason {
+            VoteRefusal::Destroyed => return ProposerStep::End(ClaimOutcome::Destroyed),
+            VoteRefusal::NotInView => Some(&mut self.abstaining),
+            VoteRefusal::Expired => Some(&mut self.reported_expired),
+            _ => None,
+        };
+        if let Some(refusers) = refusers.filter(|refusers| !refusers.contains(from)) {
+            refusers.push(from.clone());
+        }
+        // The remaining members cannot form a majority.
+        let majority = body.view.len() / 2 + 1;
+        if self.reported_expired.len() + majority > body.view.len() {
+            return ProposerStep::End(ClaimOutcome::Expired);
+        }
+        if matches!(&self.stage, ClaimStage::Opening { issuer } if issuer == from) {
+            return ProposerStep::FallBack;
         }
         ProposerStep::Wait
     }
@@ -303,7 +310,7 @@ impl Engine {
         if !std::mem::replace(&mut op.fell_back, true) {
             stats::increment(&self.stats.claim_fallback);
         }
-        let (low, high) = self.config.backoff;
+        let DelayBounds { low, high } = self.config.backoff;
         let delay = self.random.between(low, high);
         op.stage = ClaimStage::BackingOff;
         self.await_claim(op_id, op, delay);
@@ -385,9 +392,10 @@ impl Engine {
     /// Returns the timeout for this step. It doubles after each timeout, because the round trip may
     /// now be longer than measured, and responses to earlier ballots are useless.
     fn claim_step_timeout(&self, op: &ClaimOp, members: &[Member]) -> Micros {
-        let (low, high) = self.config.claim_timeout;
-        let base = self.peers.timeout_for(members, (low, high));
-        base.saturating_mul(1 << op.timeouts.min(8)).min(high)
+        let bounds = self.config.claim_timeout;
+        let base = self.peers.timeout_for(members, bounds);
+        base.saturating_mul(1 << op.timeouts.min(8))
+            .min(bounds.high)
     }
 
     pub(crate) fn on_claim_timeout(&mut self, op_id: u64, step: u32) {

@@ -7,7 +7,7 @@ use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketBody, TicketKey};
 
 use super::{ClaimOp, ClaimStage};
-use crate::config::Micros;
+use crate::config::{DelayBounds, Micros};
 use crate::{ClaimOutcome, Engine};
 
 /// A search for the body of a ticket.
@@ -80,7 +80,7 @@ impl Engine {
         mut op: Box<ClaimOp>,
         mut search: TicketSearch,
         queried: Vec<Member>,
-        bounds: (Micros, Micros),
+        bounds: DelayBounds,
     ) {
         for member in &queried {
             let find = PeerMessage::Find {

@@ -63,7 +63,8 @@ impl Engine {
     }
 
     pub(super) fn mark_used_codes(&mut self, used: &UsedCodes) {
-        self.single_use.merge_deleted_votes(used.deleted);
+        let (step, until) = used.deleted;
+        self.single_use.merge_deleted_votes(step, until);
         for token in unpack_codes(used) {
             self.votes.mark(token, None);
         }
