@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 use serde_json::Value;
@@ -16,7 +15,7 @@ use super::line::action_and_time;
 use super::sink::format_rfc5424;
 use castor_config::pem;
 use castor_config::types::HostPort;
-use castor_outbound::load_root_store;
+use castor_outbound::{TrustError, load_root_store, tls};
 
 /// Applies to each address, and to each step of the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,13 +92,11 @@ impl Collector {
 }
 
 fn tls_config(config: &castor_config::AuditConfig) -> io::Result<ClientConfig> {
-    let roots = load_root_store(config.ca_file.as_deref()).map_err(|error| {
-        let message = error.to_string();
-        let message = message.trim_start_matches("outbound.ca_file: ");
-        io::Error::other(format!("audit.ca_file: {message}"))
+    let roots = load_root_store(config.ca_file.as_deref()).map_err(|error| match error {
+        TrustError::CaFile(error) => io::Error::other(format!("audit.ca_file: {error}")),
+        error => io::Error::other(error),
     })?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
+    let builder = tls::client_builder()
         .map_err(io::Error::other)?
         .with_root_certificates(roots);
     let (Some(certificate), Some(key)) = (&config.certificate, &config.key) else {

@@ -40,18 +40,36 @@ pub(super) struct UserEntry {
     pub(super) name: String,
     pub(super) password_line: usize,
     pub(super) password: String,
-    pub(super) attributes: Result<Attributes, String>,
+    pub(super) attributes: Result<Attributes, UserAttributeError>,
     /// `disabled = true` is among the attributes.
     pub(super) has_misplaced_disabled: bool,
     pub(super) id: Option<String>,
     pub(super) disabled: bool,
 }
 
+/// Why the attributes of an entry are invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UserAttributeError {
+    #[error("a name is empty")]
+    EmptyName,
+    #[error("{0} must be a string or a list of strings")]
+    InvalidValue(String),
+    #[error("more than {MAX_SESSION_ATTRIBUTE_BYTES} bytes")]
+    TooLarge,
+}
+
 /// An error in a users file, with its line number.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct UserEntryError {
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
+pub struct UserEntryError {
     pub(super) line: usize,
     pub(super) message: String,
+}
+
+/// Omits values, like `Display`.
+impl std::fmt::Debug for UserEntryError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "UserEntryError({self})")
+    }
 }
 
 impl std::fmt::Display for UserEntryError {
@@ -161,12 +179,14 @@ impl ParsedEntries {
     }
 }
 
-fn parse_attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
+fn parse_attributes(
+    table: toml::map::Map<String, toml::Value>,
+) -> Result<Attributes, UserAttributeError> {
     let mut attributes = Vec::with_capacity(table.len());
     let mut bytes = 0;
     for (name, value) in table {
         if name.is_empty() {
-            return Err("a name is empty".into());
+            return Err(UserAttributeError::EmptyName);
         }
         let values = match value {
             toml::Value::Array(items) => items
@@ -175,11 +195,10 @@ fn parse_attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attrib
                 .collect::<Option<Vec<_>>>(),
             value => scalar_to_string(&value).map(|text| vec![text]),
         };
-        let values =
-            values.ok_or_else(|| format!("{name} must be a string or a list of strings"))?;
+        let values = values.ok_or_else(|| UserAttributeError::InvalidValue(name.clone()))?;
         bytes += name.len() + values.iter().map(String::len).sum::<usize>();
         if bytes > MAX_SESSION_ATTRIBUTE_BYTES {
-            return Err(format!("more than {MAX_SESSION_ATTRIBUTE_BYTES} bytes"));
+            return Err(UserAttributeError::TooLarge);
         }
         attributes.push((name, values));
     }

@@ -119,7 +119,7 @@ impl TestCluster {
 }
 
 /// Checks that validators receive the plaintext.
-fn validate_plaintext(changes: &[DocumentChange]) -> Result<Vec<String>, String> {
+fn validate_plaintext(changes: &[DocumentChange]) -> Result<Vec<String>, castor_util::BoxError> {
     let is_plain = |change: &DocumentChange| {
         change
             .content
@@ -129,7 +129,7 @@ fn validate_plaintext(changes: &[DocumentChange]) -> Result<Vec<String>, String>
     if changes.iter().all(is_plain) {
         Ok(Vec::new())
     } else {
-        Err("this is no private key".to_owned())
+        Err("this is no private key".into())
     }
 }
 

@@ -1,17 +1,20 @@
 //! `[[authn.attributes]]`: additional sources of user attributes, one table each.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::errors::{DurationError, SourceConfigError};
 use super::ldap::{DirectoryConfig, parse_duration_in_range, validate_source_name};
 use super::value::{SettingValue, ValueError};
 
 const MAX_SOURCES: usize = 16;
-pub(super) const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(60));
-const CACHE_TTL_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(24 * 60 * 60));
+pub(super) const RESPONSE_TIMEOUT_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(60);
+const CACHE_TTL_RANGE: RangeInclusive<Duration> =
+    Duration::ZERO..=Duration::from_secs(24 * 60 * 60);
 
 /// The attribute sources, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -123,7 +126,7 @@ impl AttributeSource {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn response_timeout(&self) -> Result<Duration, String> {
+    pub fn response_timeout(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
@@ -132,7 +135,7 @@ impl AttributeSource {
     /// # Errors
     ///
     /// Fails if `answer_time` is invalid.
-    pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
+    pub fn database(&self) -> Result<DatabaseSettings<'_>, DurationError> {
         Ok(DatabaseSettings {
             url: self.url.as_deref().unwrap_or_default(),
             password_file: self.password_file.as_deref(),
@@ -149,51 +152,38 @@ impl AttributeSource {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn cache_ttl(&self) -> Result<Duration, String> {
+    pub fn cache_ttl(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.cache, CACHE_TTL_RANGE)
     }
 
-    /// Returns the first invalid setting and the reason.
-    fn validate(&self) -> Result<(), (&'static str, String)> {
-        let invalid = |key, message: &str| Err((key, message.to_owned()));
-        validate_source_name(&self.name).map_err(|message| ("name", message))?;
+    fn validate(&self) -> Result<(), SourceConfigError> {
+        validate_source_name(&self.name)?;
         self.response_timeout()
-            .map_err(|message| ("answer_time", message))?;
-        self.cache_ttl().map_err(|message| ("cache", message))?;
+            .map_err(SourceConfigError::ResponseTimeout)?;
+        self.cache_ttl().map_err(SourceConfigError::CacheTtl)?;
         let kinds = [self.url.is_some(), self.file.is_some(), self.ldap.is_some()];
         if kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
-            return invalid("url", "set exactly one of url, file and ldap");
+            return Err(SourceConfigError::AmbiguousBackend);
         }
         if self.url.is_some() != self.query.is_some() {
-            return invalid(
-                "query",
-                "needs url, and url needs query: set both or neither",
-            );
+            return Err(SourceConfigError::UnpairedQuery);
         }
         if self.name_column.is_some() != self.value_column.is_some() {
-            return invalid(
-                "name_column",
-                "needs value_column, and value_column needs name_column: set both or neither",
-            );
+            return Err(SourceConfigError::UnpairedColumn);
         }
         if !(1..=200).contains(&self.connections) {
-            return invalid("connections", "must be 1 to 200");
+            return Err(SourceConfigError::ConnectionCount);
         }
         if let Some(directory) = &self.ldap {
             let names = [&self.attributes, &directory.attributes];
             if directory.groups.is_none() && names.into_iter().all(Vec::is_empty) {
-                return invalid(
-                    "attributes",
-                    "is empty: name the attributes to read from the directory",
-                );
+                return Err(SourceConfigError::NoAttributes);
             }
-            let result = directory.validate();
-            result.map_err(|(key, message)| ("ldap", format!("{key}: {message}")))?;
+            directory
+                .validate()
+                .map_err(|error| SourceConfigError::Directory(Box::new(error)))?;
             if directory.bind_as.is_some() {
-                return invalid(
-                    "ldap",
-                    "bind_as: works only for logins, not for an attribute source; set bind_dn",
-                );
+                return Err(SourceConfigError::DirectBind);
             }
         }
         Ok(())
@@ -226,7 +216,7 @@ impl SettingValue for AttributeSources {
                 result.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             source
                 .validate()
-                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+                .map_err(|error| invalid(error.to_string()))?;
             if sources.iter().any(|other| other.name == source.name) {
                 let message = format!(
                     "name: {:?} is used twice; give each source its own name",

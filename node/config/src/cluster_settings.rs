@@ -58,7 +58,15 @@ pub struct ClusterSetting {
 /// Why a node rejects a cluster-wide setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterSettingError {
-    /// The setting is per-node, or the value is invalid or conflicts with other settings of this
+    #[error("{0}: cannot be set cluster-wide; set it in each node's own file")]
+    PerNode(String),
+    #[error("{0}: the value is longer than {max} KiB", max = MAX_VALUE_BYTES >> 10)]
+    TooLong(String),
+    #[error("{0}: the value is not valid TOML")]
+    NotToml(String),
+    #[error("{0}: the list lacks its closing ]")]
+    UnclosedList(String),
+    /// The setting is unknown, or the value is invalid or conflicts with other settings of this
     /// node.
     #[error("{0}")]
     Invalid(String),
@@ -80,13 +88,11 @@ pub enum ClusterSettingError {
 ///
 /// Fails if the setting is unknown or per-node, or if a list is not closed.
 pub fn input_to_toml(key: &str, input: &str) -> Result<String, ClusterSettingError> {
-    let spec = find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
+    let spec = find_shareable_spec(key)?;
     let (value, text) = ((spec.parse_input)(input), input.trim());
     // Otherwise the opening bracket would become part of the first item.
     if (spec.parse_input)("[]").is_array() && text.starts_with('[') && !text.contains(']') {
-        return Err(ClusterSettingError::Invalid(format!(
-            "{key}: the list lacks its closing ]"
-        )));
+        return Err(ClusterSettingError::UnclosedList(key.to_owned()));
     }
     Ok(value.to_string())
 }
@@ -98,9 +104,7 @@ pub fn input_to_toml(key: &str, input: &str) -> Result<String, ClusterSettingErr
 /// Fails if the setting is per-node or unknown. For an unknown one, the message suggests a similar
 /// name.
 pub fn check_shareable(key: &str) -> Result<(), ClusterSettingError> {
-    find_shareable_spec(key)
-        .map(drop)
-        .map_err(ClusterSettingError::Invalid)
+    find_shareable_spec(key).map(drop)
 }
 
 /// Returns whether a setting refers to addresses or users of its cluster, and so must not be copied
@@ -121,17 +125,14 @@ pub fn validate_change(
     key: &str,
     value: Option<&str>,
 ) -> Result<Config, ClusterSettingError> {
-    find_shareable_spec(key).map_err(ClusterSettingError::Invalid)?;
+    find_shareable_spec(key)?;
     let mut local = local.clone();
     let local_override = local.entries.remove(key).filter(|_| value.is_some());
     // Settings that are already rejected must not block this change.
     let (mut next, _, _) = select_compatible(&local, shared);
     next.remove(key);
     if let Some(value) = value {
-        next.insert(
-            key.to_owned(),
-            parse_entry(key, value).map_err(ClusterSettingError::Invalid)?,
-        );
+        next.insert(key.to_owned(), parse_entry(key, value)?);
     }
     let next = load_with(&local, &next)
         .map_err(|error| ClusterSettingError::Invalid(error.to_string()))?;
@@ -172,7 +173,7 @@ fn select_compatible(
                 };
                 values.insert(key.clone(), entry);
             }
-            Err(message) => rejected.push(message),
+            Err(error) => rejected.push(error.to_string()),
         }
     }
     if let Ok(loaded) = load_with(local, &values) {
@@ -216,19 +217,12 @@ fn load_with(local: &LoadedConfig, values: &RawSettings) -> Result<LoadedConfig,
     })
 }
 
-fn parse_entry(key: &str, value: &str) -> Result<RawSetting, String> {
-    let is_too_long = value.len() > MAX_VALUE_BYTES;
-    let toml = source::parse_toml_value(value).filter(|_| !is_too_long);
-    let toml = toml.ok_or_else(|| {
-        if is_too_long {
-            format!(
-                "{key}: the value is longer than {} KiB",
-                MAX_VALUE_BYTES >> 10
-            )
-        } else {
-            format!("{key}: the value is not valid TOML")
-        }
-    })?;
+fn parse_entry(key: &str, value: &str) -> Result<RawSetting, ClusterSettingError> {
+    if value.len() > MAX_VALUE_BYTES {
+        return Err(ClusterSettingError::TooLong(key.to_owned()));
+    }
+    let toml = source::parse_toml_value(value)
+        .ok_or_else(|| ClusterSettingError::NotToml(key.to_owned()))?;
     Ok(RawSetting {
         raw: RawSettingValue::Toml(toml),
         origin: SettingOrigin::Cluster {
@@ -238,14 +232,14 @@ fn parse_entry(key: &str, value: &str) -> Result<RawSetting, String> {
     })
 }
 
-fn find_shareable_spec(key: &str) -> Result<SettingSpec, String> {
+fn find_shareable_spec(key: &str) -> Result<SettingSpec, ClusterSettingError> {
     let keys = sections().into_iter().flat_map(|section| section.keys);
     match keys.into_iter().find(|spec| spec.key == key) {
         Some(spec) if spec.shareable => Ok(spec),
-        Some(_) => Err(format!(
-            "{key}: cannot be set cluster-wide; set it in each node's own file"
+        Some(_) => Err(ClusterSettingError::PerNode(key.to_owned())),
+        None => Err(ClusterSettingError::Invalid(
+            source::unknown_setting_problem(key, &SettingOrigin::Default, &known_keys()).0,
         )),
-        None => Err(source::unknown_setting_problem(key, &SettingOrigin::Default, &known_keys()).0),
     }
 }
 

@@ -1,23 +1,25 @@
 //! `[[authn.ldap]]`: LDAP directories with user accounts, one table each.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_ldap_syntax::{LdapServer, dn, filter};
 use serde::Deserialize;
 
+use super::errors::{DurationError, SourceConfigError};
 use super::types::ConfigDuration;
 use super::value::{SettingValue, ValueError};
 
 const MAX_DIRECTORIES: usize = 16;
 
-const RESPONSE_TIMEOUT_RANGE: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(60));
+const RESPONSE_TIMEOUT_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(60);
 
-const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
-    (Duration::from_secs(60), Duration::from_secs(86_400));
-const EXPIRY_WARNING_RANGE: (Duration, Duration) =
-    (Duration::ZERO, Duration::from_secs(365 * 86_400));
+const DEPROVISIONING_DELAY_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(60)..=Duration::from_secs(86_400);
+const EXPIRY_WARNING_RANGE: RangeInclusive<Duration> =
+    Duration::ZERO..=Duration::from_secs(365 * 86_400);
 
 /// The directories, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -184,20 +186,18 @@ impl DirectoryConfig {
     /// # Errors
     ///
     /// Fails if the list is empty, or if a URL is malformed or would send passwords unencrypted.
-    pub fn servers(&self) -> Result<Vec<LdapServer>, String> {
-        let servers = self
-            .urls
-            .iter()
-            .map(|url| LdapServer::parse(url, self.start_tls));
+    pub fn servers(&self) -> Result<Vec<LdapServer>, SourceConfigError> {
+        let servers = self.urls.iter().map(|url| {
+            LdapServer::parse(url, self.start_tls)
+                .map_err(|error| SourceConfigError::InvalidUrl(url.clone(), error))
+        });
         let servers: Vec<LdapServer> = servers.collect::<Result<_, _>>()?;
         let is_unencrypted = |server: &&LdapServer| {
             server.tls_mode == castor_ldap_syntax::TlsMode::Plain && !server.is_local()
         };
         match servers.iter().find(is_unencrypted) {
-            Some(server) => Err(format!(
-                "{server}: passwords would be sent unencrypted: use ldaps://, or start_tls = true"
-            )),
-            None if servers.is_empty() => Err("is empty: name at least one server".to_owned()),
+            Some(server) => Err(SourceConfigError::Unencrypted(server.clone())),
+            None if servers.is_empty() => Err(SourceConfigError::NoServers),
             None => Ok(servers),
         }
     }
@@ -207,7 +207,7 @@ impl DirectoryConfig {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn response_timeout(&self) -> Result<Duration, String> {
+    pub fn response_timeout(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.answer_time, RESPONSE_TIMEOUT_RANGE)
     }
 
@@ -216,7 +216,7 @@ impl DirectoryConfig {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
+    pub fn deprovisioning_delay(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }
 
@@ -225,7 +225,7 @@ impl DirectoryConfig {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn expiry_warning_period(&self) -> Result<Duration, String> {
+    pub fn expiry_warning_period(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.warn_before, EXPIRY_WARNING_RANGE)
     }
 
@@ -234,32 +234,28 @@ impl DirectoryConfig {
         paths.into_iter().flatten()
     }
 
-    /// Returns the first invalid setting and the reason.
-    pub(super) fn validate(&self) -> Result<(), (&'static str, String)> {
-        self.servers().map_err(|message| ("urls", message))?;
+    pub(super) fn validate(&self) -> Result<(), SourceConfigError> {
+        self.servers()?;
         self.response_timeout()
-            .map_err(|message| ("answer_time", message))?;
+            .map_err(SourceConfigError::ResponseTimeout)?;
         self.deprovisioning_delay()
-            .map_err(|message| ("absent_after", message))?;
+            .map_err(SourceConfigError::DeprovisioningDelay)?;
         self.expiry_warning_period()
-            .map_err(|message| ("warn_before", message))?;
+            .map_err(SourceConfigError::ExpiryWarningPeriod)?;
         if self.base.as_slice().is_empty() {
-            return Err(("base", "is empty: set the base DN of the users".to_owned()));
+            return Err(SourceConfigError::NoBase);
         }
         let filter =
-            filter::FilterTemplate::parse(&self.filter).map_err(|message| ("filter", message))?;
+            filter::FilterTemplate::parse(&self.filter).map_err(SourceConfigError::Filter)?;
         if !filter.has_user() {
-            return Err((
-                "filter",
-                "has no {user}: it would match every user".to_owned(),
-            ));
+            return Err(SourceConfigError::FilterWithoutUser);
         }
         if let Some(bind_as) = &self.bind_as {
-            dn::BindNameTemplate::parse(bind_as).map_err(|message| ("bind_as", message))?;
+            dn::BindNameTemplate::parse(bind_as).map_err(SourceConfigError::BindName)?;
         }
         if let Some(groups) = &self.groups {
             let filter = filter::FilterTemplate::parse(&groups.filter);
-            let filter = filter.map_err(|message| ("groups.filter", message))?;
+            let filter = filter.map_err(SourceConfigError::GroupFilter)?;
             let has_same_name = |attribute: &String| {
                 let name = attribute
                     .split_once(':')
@@ -267,46 +263,43 @@ impl DirectoryConfig {
                 name.trim() == groups.name
             };
             if self.attributes.iter().any(has_same_name) {
-                let message = format!(
-                    "{:?} is also listed in attributes; remove it from one of them",
-                    groups.name
-                );
-                return Err(("groups.name", message));
+                return Err(SourceConfigError::GroupAttributeConflict(
+                    groups.name.clone(),
+                ));
             }
             if !filter.has_user() && !filter.has_dn() {
-                let message = "has neither {dn} nor {user}: every user would be in every group";
-                return Err(("groups.filter", message.to_owned()));
+                return Err(SourceConfigError::GroupFilterWithoutUser);
             }
         }
         if self.bind_dn.is_some() != self.bind_password_file.is_some() {
-            let message = "set both bind_dn and bind_password_file, or neither";
-            return Err(("bind_dn", message.to_owned()));
+            return Err(SourceConfigError::IncompleteSearchAccount);
         }
         if !(1..=200).contains(&self.connections) {
-            return Err(("connections", "must be 1 to 200".to_owned()));
+            return Err(SourceConfigError::ConnectionCount);
         }
-        validate_source_name(&self.name).map_err(|message| ("name", message))
+        validate_source_name(&self.name)
     }
 }
 
-pub(super) fn validate_source_name(name: &str) -> Result<(), String> {
+pub(super) fn validate_source_name(name: &str) -> Result<(), SourceConfigError> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name == "file" || !name.chars().all(is_allowed) {
-        return Err("must be letters, digits, `-`, `_` and `.`, and not `file`".to_owned());
+        return Err(SourceConfigError::InvalidName);
     }
     Ok(())
 }
 
 pub(super) fn parse_duration_in_range(
     text: &str,
-    (min, max): (Duration, Duration),
-) -> Result<Duration, String> {
+    range: RangeInclusive<Duration>,
+) -> Result<Duration, DurationError> {
     let value = toml::Value::String(text.to_owned());
     match ConfigDuration::from_toml(&value, Path::new("")) {
-        Ok(ConfigDuration(duration)) if (min..=max).contains(&duration) => Ok(duration),
-        _ => Err(format!(
-            "{text:?} is not a duration from {min:?} to {max:?}, such as \"5s\""
-        )),
+        Ok(ConfigDuration(duration)) if range.contains(&duration) => Ok(duration),
+        _ => Err(DurationError {
+            text: text.to_owned(),
+            range,
+        }),
     }
 }
 
@@ -327,7 +320,7 @@ impl SettingValue for DirectoryConfigs {
                 parsed.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             directory
                 .validate()
-                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+                .map_err(|error| invalid(error.to_string()))?;
             if directories.iter().any(|other| other.name == directory.name) {
                 let message = format!(
                     "name: {:?} is used twice; give each directory its own name",

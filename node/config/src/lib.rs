@@ -13,6 +13,7 @@ mod cluster;
 pub mod cluster_settings;
 mod console;
 mod duo;
+mod errors;
 mod factors;
 pub mod federation;
 mod hook;
@@ -62,6 +63,7 @@ pub use cluster::{ClusterConfig, JOIN_CA, JOIN_KEYRING};
 pub use cluster_settings::{ClusterSetting, ClusterSettingError, ClusterSettingMap};
 pub use console::{ConsoleConfig, UserSelector};
 pub use duo::{DuoConfig, DuoHost};
+pub use errors::{DurationError, SourceConfigError};
 pub use factors::MfaConfig;
 pub use federation::FederationConfig;
 pub use hook::HookConfig;
@@ -71,7 +73,7 @@ pub use live::LiveConfig;
 pub use log::LogConfig;
 pub use logout::LogoutConfig;
 pub use mail::{HostName, MailConfig, MailSecurity, MailServer, SenderAddress as MailSender};
-pub use node::{NodeConfig, host_node_name};
+pub use node::{HostNameError, NodeConfig, host_node_name};
 pub use notice::{ConfigTimestamp, NoticeConfig, NoticeMessage, NoticeTextConfig};
 pub use oidc::{ClaimMappingError, OidcConfig, OidcMapping};
 pub use ops::OpsConfig;
@@ -225,8 +227,8 @@ impl Config {
     }
 
     fn validate(&self, reader: &mut SettingReader<'_>) {
-        if let Err(message) = self.node.resolved_name() {
-            reader.report("node.name", &message);
+        if let Err(error) = self.node.resolved_name() {
+            reader.report("node.name", &error.to_string());
         }
         self.http.validate(reader);
         self.ops.validate(reader);

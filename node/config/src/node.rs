@@ -62,6 +62,15 @@ impl SettingValue for ZoneLabel {
     }
 }
 
+/// No node name can be derived from the host name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the host name {label:?} is not a valid node name; set it to 1 to 32 characters from a-z, 0-9 and -"
+)]
+pub struct HostNameError {
+    label: String,
+}
+
 impl NodeConfig {
     /// Returns the zone that this node announces.
     pub fn zone_name(&self) -> Option<ZoneName> {
@@ -73,7 +82,7 @@ impl NodeConfig {
     /// # Errors
     ///
     /// Fails if no name is configured and the host name is not a valid node name.
-    pub fn resolved_name(&self) -> Result<NodeName, String> {
+    pub fn resolved_name(&self) -> Result<NodeName, HostNameError> {
         self.name.clone().map_or_else(host_node_name, Ok)
     }
 
@@ -93,13 +102,11 @@ impl NodeConfig {
 /// # Errors
 ///
 /// Fails if the host name is not a valid node name.
-pub fn host_node_name() -> Result<NodeName, String> {
+pub fn host_node_name() -> Result<NodeName, HostNameError> {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let label = host.trim().split('.').next().unwrap_or_default();
     let label = label.to_ascii_lowercase();
-    NodeName::parse(&shorten(&label)).map_err(|_| {
-        format!("the host name {label:?} is not a valid node name; set it to 1 to 32 characters from a-z, 0-9 and -")
-    })
+    NodeName::parse(&shorten(&label)).map_err(|_| HostNameError { label })
 }
 
 /// Replaces the middle of a long name with a hash. Operators recognize pods by their prefix and

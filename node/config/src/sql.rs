@@ -1,17 +1,19 @@
 //! `[[authn.sql]]`: databases with users and their password hashes, one table for each.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::attributes::{DatabaseSettings, RESPONSE_TIMEOUT_RANGE, answer_time, connections, yes};
+use super::errors::{DurationError, SourceConfigError};
 use super::ldap::{DirectoryConfigs, parse_duration_in_range, validate_source_name};
 use super::value::{SettingValue, ValueError};
 
 const MAX_DATABASES: usize = 8;
-const DEPROVISIONING_DELAY_RANGE: (Duration, Duration) =
-    (Duration::from_secs(1), Duration::from_secs(24 * 60 * 60));
+const DEPROVISIONING_DELAY_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(24 * 60 * 60);
 
 /// The databases, in query order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -130,7 +132,7 @@ impl UserDatabaseConfig {
     /// # Errors
     ///
     /// Fails if `answer_time` is invalid.
-    pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
+    pub fn database(&self) -> Result<DatabaseSettings<'_>, DurationError> {
         Ok(DatabaseSettings {
             url: &self.url,
             password_file: self.password_file.as_deref(),
@@ -147,17 +149,16 @@ impl UserDatabaseConfig {
     /// # Errors
     ///
     /// Fails if the duration is malformed or out of range.
-    pub fn deprovisioning_delay(&self) -> Result<Duration, String> {
+    pub fn deprovisioning_delay(&self) -> Result<Duration, DurationError> {
         parse_duration_in_range(&self.absent_after, DEPROVISIONING_DELAY_RANGE)
     }
 
-    fn validate(&self) -> Result<(), (&'static str, String)> {
-        let invalid = |key, message: &str| Err((key, message.to_owned()));
-        validate_source_name(&self.name).map_err(|message| ("name", message))?;
+    fn validate(&self) -> Result<(), SourceConfigError> {
+        validate_source_name(&self.name)?;
         self.database()
-            .map_err(|message| ("answer_time", message))?;
+            .map_err(SourceConfigError::ResponseTimeout)?;
         self.deprovisioning_delay()
-            .map_err(|message| ("absent_after", message))?;
+            .map_err(SourceConfigError::DeprovisioningDelay)?;
         let is_hash = |attribute: &String| {
             attribute
                 .split(':')
@@ -165,28 +166,19 @@ impl UserDatabaseConfig {
                 .is_some_and(|column| column.trim().eq_ignore_ascii_case(&self.password_column))
         };
         let is_weak = self.hash_format.is_some_and(HashFormat::is_weak);
-        match () {
-            () if !(1..=200).contains(&self.connections) => {
-                invalid("connections", "must be 1 to 200")
-            }
-            () if self.attributes.iter().any(is_hash) => invalid(
-                "attributes",
-                "would give the password hash to services; remove that column",
-            ),
-            () if is_weak && !self.allow_weak_hashes => invalid(
-                "hash_format",
-                "is a format that a thief of the table can crack; set allow_weak_hashes = true to accept it",
-            ),
-            () if self.salt_column.is_some()
-                && (!is_weak || self.hash_format == Some(HashFormat::Plain)) =>
-            {
-                invalid(
-                    "salt_column",
-                    "needs a digest in hash_format, such as \"SHA-256\"",
-                )
-            }
-            () => Ok(()),
+        if !(1..=200).contains(&self.connections) {
+            return Err(SourceConfigError::ConnectionCount);
         }
+        if self.attributes.iter().any(is_hash) {
+            return Err(SourceConfigError::ReleasesPasswordHash);
+        }
+        if is_weak && !self.allow_weak_hashes {
+            return Err(SourceConfigError::WeakHash);
+        }
+        if self.salt_column.is_some() && (!is_weak || self.hash_format == Some(HashFormat::Plain)) {
+            return Err(SourceConfigError::SaltWithoutDigest);
+        }
+        Ok(())
     }
 }
 
@@ -209,7 +201,7 @@ impl SettingValue for UserDatabaseConfigs {
                 parsed.map_err(|error| invalid(error.message().replace('\n', ", ")))?;
             database
                 .validate()
-                .map_err(|(key, message)| invalid(format!("{key}: {message}")))?;
+                .map_err(|error| invalid(error.to_string()))?;
             for path in [&mut database.password_file, &mut database.ca_file]
                 .into_iter()
                 .flatten()

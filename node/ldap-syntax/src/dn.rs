@@ -8,25 +8,34 @@ pub struct BindNameTemplate {
     is_dn: bool,
 }
 
+/// Why a bind name template is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum BindNameError {
+    #[error("has no {{user}}: all users would log in as the same entry")]
+    MissingPlaceholder,
+    #[error("has {{user}} twice")]
+    RepeatedPlaceholder,
+}
+
 impl BindNameTemplate {
     /// Parses `uid={user},ou=users,…`, `{user}@example.edu` or `EXAMPLE\{user}`. `{0}`, `%u` and `%s` are aliases of
     /// `{user}`.
     ///
     /// # Errors
     /// The placeholder is missing or repeated.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, BindNameError> {
         let placeholders = ["{user}", "{0}", "%u", "%s"];
         let found = placeholders
             .iter()
             .find_map(|placeholder| text.split_once(placeholder));
         let Some((prefix, suffix)) = found else {
-            return Err("has no {user}: all users would log in as the same entry".to_owned());
+            return Err(BindNameError::MissingPlaceholder);
         };
         if placeholders
             .iter()
             .any(|placeholder| suffix.contains(placeholder))
         {
-            return Err("has {user} twice".to_owned());
+            return Err(BindNameError::RepeatedPlaceholder);
         }
         Ok(Self {
             prefix: prefix.to_owned(),

@@ -43,6 +43,27 @@ pub struct FilterValues<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilterTemplate(Filter);
 
+/// Why a filter is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error("unexpected {0:?} after the end of the filter")]
+    TrailingText(String),
+    #[error("filters are nested more than {MAX_DEPTH} deep")]
+    TooDeep,
+    #[error("a `(` is missing")]
+    MissingOpenParen,
+    #[error("a `)` is missing")]
+    MissingCloseParen,
+    #[error("`&` and `|` need at least one filter, and `!` exactly one")]
+    OperandCount,
+    #[error("{0:?} is not a comparison such as uid={{user}}")]
+    InvalidComparison(String),
+    #[error("`\\` must be followed by two hexadecimal digits")]
+    InvalidEscape,
+    #[error("{0:?}: the only placeholders are {{user}} and {{dn}}")]
+    UnknownPlaceholder(String),
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Filter {
     /// Tag and parts: and, or, not.
@@ -75,7 +96,7 @@ impl FilterTemplate {
     ///
     /// # Errors
     /// The syntax is invalid, or the filter is nested too deeply.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, FilterError> {
         let text = text.trim();
         // A single comparison may lack its parentheses.
         let parenthesized = if text.starts_with('(') {
@@ -87,7 +108,7 @@ impl FilterTemplate {
         let node = parser.parse_filter(0)?;
         match parser.0.trim() {
             "" => Ok(Self(node)),
-            rest => Err(format!("unexpected {rest:?} after the end of the filter")),
+            rest => Err(FilterError::TrailingText(rest.to_owned())),
         }
     }
 
@@ -220,13 +241,13 @@ impl Filter {
 struct FilterParser<'a>(&'a str);
 
 impl FilterParser<'_> {
-    fn parse_filter(&mut self, depth: usize) -> Result<Filter, String> {
+    fn parse_filter(&mut self, depth: usize) -> Result<Filter, FilterError> {
         if depth > MAX_DEPTH {
-            return Err(format!("filters are nested more than {MAX_DEPTH} deep"));
+            return Err(FilterError::TooDeep);
         }
         let rest = self.0.trim_start();
         let Some(rest) = rest.strip_prefix('(') else {
-            return Err("a `(` is missing".to_owned());
+            return Err(FilterError::MissingOpenParen);
         };
         let rest = rest.trim_start();
         let tag = match rest.bytes().next() {
@@ -234,7 +255,7 @@ impl FilterParser<'_> {
             Some(b'|') => OR,
             Some(b'!') => NOT,
             _ => {
-                let end = rest.find(')').ok_or("a `)` is missing")?;
+                let end = rest.find(')').ok_or(FilterError::MissingCloseParen)?;
                 let (item, after) = rest.split_at(end);
                 self.0 = after.get(1..).unwrap_or_default();
                 return parse_item(item);
@@ -251,14 +272,14 @@ impl FilterParser<'_> {
             nodes.push(self.parse_filter(depth + 1)?);
         }
         if nodes.is_empty() || (tag == NOT && nodes.len() != 1) {
-            return Err("`&` and `|` need at least one filter, and `!` exactly one".to_owned());
+            return Err(FilterError::OperandCount);
         }
         Ok(Filter::Logical(tag, nodes))
     }
 }
 
-fn parse_item(text: &str) -> Result<Filter, String> {
-    let invalid = || format!("{text:?} is not a comparison such as uid={{user}}");
+fn parse_item(text: &str) -> Result<Filter, FilterError> {
+    let invalid = || FilterError::InvalidComparison(text.to_owned());
     let (left, value) = text.split_once('=').ok_or_else(invalid)?;
     let is_name = |name: &str| {
         let symbol = |c: char| c.is_ascii_alphanumeric() || "-.;_".contains(c);
@@ -312,7 +333,7 @@ fn parse_item(text: &str) -> Result<Filter, String> {
     ))
 }
 
-fn parse_value(text: &str) -> Result<AssertionValue, String> {
+fn parse_value(text: &str) -> Result<AssertionValue, FilterError> {
     const PLACEHOLDERS: [(&str, ValueSegment); 5] = [
         ("{user}", ValueSegment::User),
         ("{0}", ValueSegment::User),
@@ -337,12 +358,10 @@ fn parse_value(text: &str) -> Result<AssertionValue, String> {
             let digits = rest
                 .get(1..3)
                 .and_then(|two| u8::from_str_radix(two, 16).ok());
-            bytes.push(digits.ok_or("`\\` must be followed by two hexadecimal digits")?);
+            bytes.push(digits.ok_or(FilterError::InvalidEscape)?);
             rest = rest.get(3..).unwrap_or_default();
         } else if next == '{' {
-            return Err(format!(
-                "{rest:?}: the only placeholders are {{user}} and {{dn}}"
-            ));
+            return Err(FilterError::UnknownPlaceholder(rest.to_owned()));
         } else {
             let (character, after) = rest.split_at(next.len_utf8());
             bytes.extend_from_slice(character.as_bytes());

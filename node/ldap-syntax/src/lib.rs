@@ -8,4 +8,4 @@ pub mod dn;
 pub mod filter;
 mod server;
 
-pub use server::{LdapServer, TlsMode};
+pub use server::{LdapServer, LdapUrlError, TlsMode};

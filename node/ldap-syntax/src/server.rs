@@ -25,6 +25,23 @@ pub struct LdapServer {
     pub tls_mode: TlsMode,
 }
 
+/// Why a server URL is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum LdapUrlError {
+    #[error("is not an LDAP URL: use ldaps://HOST")]
+    Malformed,
+    #[error("already uses TLS: remove start_tls")]
+    RedundantStartTls,
+    #[error("begins with neither ldaps:// nor ldap://")]
+    UnsupportedScheme,
+    #[error("must have only a host and a port: base and filter are separate settings")]
+    ExtraComponents,
+    #[error("has a `[` without `]`")]
+    UnclosedBracket,
+    #[error("has no host, or an invalid port")]
+    InvalidAuthority,
+}
+
 impl fmt::Display for LdapServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
@@ -40,31 +57,24 @@ impl LdapServer {
     ///
     /// # Errors
     /// The URL is invalid, or conflicts with `start_tls`. The message includes a remedy.
-    pub fn parse(url: &str, start_tls: bool) -> Result<Self, String> {
-        let invalid = |reason: &str| {
-            Err(format!(
-                "{url:?}: {reason}, such as ldaps://ldap.example.edu"
-            ))
-        };
+    pub fn parse(url: &str, start_tls: bool) -> Result<Self, LdapUrlError> {
         let Some(parts) = Url::parse(url.trim()) else {
-            return invalid("is not an LDAP URL: use ldaps://HOST");
+            return Err(LdapUrlError::Malformed);
         };
         let (tls_mode, default_port) =
             match (parts.scheme().to_ascii_lowercase().as_str(), start_tls) {
                 ("ldaps", false) => (TlsMode::Tls, 636),
-                ("ldaps", true) => return invalid("already uses TLS: remove start_tls"),
+                ("ldaps", true) => return Err(LdapUrlError::RedundantStartTls),
                 ("ldap", true) => (TlsMode::StartTls, 389),
                 ("ldap", false) => (TlsMode::Plain, 389),
-                _ => return invalid("begins with neither ldaps:// nor ldap://"),
+                _ => return Err(LdapUrlError::UnsupportedScheme),
             };
         if parts
             .without_scheme()
             .trim_end_matches('/')
             .contains(['/', '\\', '?', '#', '@', ' '])
         {
-            return invalid(
-                "must have only a host and a port: base and filter are separate settings",
-            );
+            return Err(LdapUrlError::ExtraComponents);
         }
         let host = match parts
             .host()
@@ -72,14 +82,14 @@ impl LdapServer {
             .map(|rest| rest.strip_suffix(']'))
         {
             Some(Some(address)) => address,
-            Some(None) => return invalid("has a `[` without `]`"),
+            Some(None) => return Err(LdapUrlError::UnclosedBracket),
             None => parts.host(),
         };
         let port = parts.port().map_or(Some(default_port), |port| {
             port.parse().ok().filter(|port| *port > 0)
         });
         let (Some(port), false) = (port, host.is_empty()) else {
-            return invalid("has no host, or an invalid port");
+            return Err(LdapUrlError::InvalidAuthority);
         };
         Ok(Self {
             host: host.to_owned(),

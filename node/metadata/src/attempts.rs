@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::sync::watch;
 
+use crate::errors::FetchError;
 use castor_api::saml::ServiceProviderInfo;
 use castor_services::saml::MetadataSource;
 
@@ -52,22 +53,22 @@ struct SourceFailure {
     url: String,
     first_at: Timestamp,
     last_at: Timestamp,
-    error: MetadataFetchError,
+    error: FetchFailure,
 }
 
-/// Why a URL was not fetched.
+/// A failed fetch, as it is reported to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MetadataFetchError {
+pub(crate) struct FetchFailure {
     pub(crate) reason: String,
     /// Whether a document was received but failed validation.
     pub(crate) is_rejected: bool,
 }
 
-impl From<String> for MetadataFetchError {
-    fn from(reason: String) -> Self {
+impl From<FetchError> for FetchFailure {
+    fn from(error: FetchError) -> Self {
         Self {
-            reason,
-            is_rejected: false,
+            reason: error.to_string(),
+            is_rejected: matches!(error, FetchError::Rejected(_)),
         }
     }
 }
@@ -195,7 +196,7 @@ impl FetchAttempts {
     pub(crate) fn finish(
         &self,
         (source, url): (String, &str),
-        outcome: Result<FetchOutcome, MetadataFetchError>,
+        outcome: Result<FetchOutcome, FetchFailure>,
         now: Timestamp,
     ) {
         let inner = &mut *self.lock();
@@ -345,7 +346,7 @@ mod tests {
     #[test]
     fn rejection_is_cleared_only_by_same_url() {
         let attempts = FetchAttempts::default();
-        let rejection = MetadataFetchError {
+        let rejection = FetchFailure {
             reason: "it is older than the last one".to_owned(),
             is_rejected: true,
         };
@@ -360,7 +361,8 @@ mod tests {
     fn unreachable_source_becomes_problem_after_an_hour() {
         let attempts = FetchAttempts::default();
         for (at, problems) in [(0, 0), (59, 0), (60, 1)] {
-            let failure = MetadataFetchError::from("status 503".to_owned());
+            let failure =
+                FetchFailure::from(FetchError::Status(http::StatusCode::SERVICE_UNAVAILABLE));
             attempts.finish((URL.to_owned(), URL), Err(failure), minute(at));
             assert_eq!(attempts.report().len(), 1);
             assert_eq!(attempts.problems().len(), problems, "{at}");

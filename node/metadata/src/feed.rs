@@ -24,6 +24,7 @@ use super::cache::{
     ValidatedMetadata,
 };
 use super::entity::{CompressedSpsBuilder, SpEntities, SpEntity};
+use super::errors::FeedError;
 use super::state::FeedState;
 use castor_services::ServiceRegistry;
 use castor_services::saml::{MetadataSignature, MetadataSource, SpSettings};
@@ -148,7 +149,7 @@ impl MetadataFeed {
         extract: Option<&CachedExtract>,
         now: Timestamp,
         filter: impl Fn(&str) -> bool + Send,
-    ) -> Result<SpEntities, String> {
+    ) -> Result<SpEntities, FeedError> {
         let signers = self.required_signers(extract)?;
         let trust = self.trust_policy(signers.as_deref(), None, now);
         let entities = run_deprioritized(text.len(), || {
@@ -164,7 +165,7 @@ impl MetadataFeed {
             let entities = parsed.entities.into_iter();
             Ok(entities.map(|(id, sp)| (id, sp.map(entity))).collect())
         });
-        entities.map_err(|error: MetadataError| error.to_string())
+        entities.map_err(FeedError::Invalid)
     }
 
     /// Loads metadata that is embedded in a definition. The text is part of the feed's identity, so
@@ -181,7 +182,7 @@ impl MetadataFeed {
         let (entities, problem) =
             match self.load_entities(normalize_declaration(text).as_bytes(), None, now, |_| true) {
                 Ok(entities) => (entities, None),
-                Err(error) => (SpEntities::default(), Some(error)),
+                Err(error) => (SpEntities::default(), Some(error.to_string())),
             };
         FeedState {
             entities: Arc::new(entities),
@@ -217,13 +218,12 @@ impl MetadataFeed {
         (url, text): (&str, &[u8]),
         previous: Option<&MetadataVersion>,
         now: Timestamp,
-    ) -> Result<Option<ValidatedMetadata>, String> {
+    ) -> Result<Option<ValidatedMetadata>, FeedError> {
         if text.len() > MAX_VERBATIM_BYTES {
             let signers = self.load_signers()?;
             let trust = self.trust_policy(signers.as_deref(), previous, now);
             let mut compressor = MetadataCompressor::new();
-            let extract = extract(text, &trust, |part| compressor.write(part.as_bytes()));
-            let extract = extract.map_err(|error| error.to_string())?;
+            let extract = extract(text, &trust, |part| compressor.write(part.as_bytes()))?;
             let compressed = compressor.finish();
             return Ok(Some(ValidatedMetadata {
                 validity: extract.validity,
@@ -255,13 +255,13 @@ impl MetadataFeed {
     }
 
     /// Loads the trusted certificates. Returns `None` if no signature is required.
-    pub(crate) fn load_signers(&self) -> Result<Option<Vec<Certificate>>, String> {
+    pub(crate) fn load_signers(&self) -> Result<Option<Vec<Certificate>>, FeedError> {
         let certificates = self.signature.as_ref().map(|signature| {
             let path = &signature.certificate;
-            let with_path = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
             let text = castor_config::pem::read_certificate_text(path)
-                .map_err(|error| with_path(&error))?;
-            Certificate::parse_all(&text).map_err(|error| with_path(&error))
+                .map_err(|error| FeedError::SignerFile(path.clone(), error))?;
+            Certificate::parse_all(&text)
+                .map_err(|error| FeedError::InvalidSigner(path.clone(), error))
         });
         certificates.transpose()
     }
@@ -271,7 +271,7 @@ impl MetadataFeed {
     fn required_signers(
         &self,
         extract: Option<&CachedExtract>,
-    ) -> Result<Option<Vec<Certificate>>, String> {
+    ) -> Result<Option<Vec<Certificate>>, FeedError> {
         let signers = self.load_signers()?;
         let (Some(signer), Some(trusted)) = (
             extract.and_then(|extract| extract.signer.as_ref()),
@@ -285,7 +285,7 @@ impl MetadataFeed {
         {
             Ok(None)
         } else {
-            Err(MetadataError::from(signature::XmlSignatureError::Invalid).to_string())
+            Err(MetadataError::from(signature::XmlSignatureError::Invalid).into())
         }
     }
 
@@ -312,10 +312,10 @@ impl MetadataFeed {
         previous: Option<&MetadataVersion>,
         now: Timestamp,
         filter: impl Fn(&str) -> bool,
-    ) -> Result<ParsedMetadata, String> {
+    ) -> Result<ParsedMetadata, FeedError> {
         let signers = self.load_signers()?;
         let trust = self.trust_policy(signers.as_deref(), previous, now);
-        parse_metadata(text, &trust, filter).map_err(|error| error.to_string())
+        parse_metadata(text, &trust, filter).map_err(FeedError::Invalid)
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::UNIX_EPOCH;
 use castor_saml::metadata::{MAX_METADATA_BYTES, MetadataError};
 use jiff::{SignedDuration, Timestamp};
 
+use super::errors::FeedError;
 use super::feed::{LARGE_METADATA_BYTES, MetadataFeed};
 use super::state::FeedState;
 use castor_util::files::read_up_to;
@@ -40,12 +41,12 @@ pub(crate) fn reload(
     };
     let mut entities = BTreeMap::new();
     let files = files.unwrap_or_else(|error| {
-        state.problem = Some(error);
+        state.problem = Some(format!("{}: {error}", path.display()));
         Vec::new()
     });
     for file in files {
         // The parser reports an oversized file, with a remedy.
-        let text = read_up_to(&file, MAX_METADATA_BYTES as u64).map_err(|error| error.to_string());
+        let text = read_up_to(&file, MAX_METADATA_BYTES as u64).map_err(FeedError::Unreadable);
         if text
             .as_ref()
             .is_ok_and(|text| text.len() >= LARGE_METADATA_BYTES)
@@ -84,14 +85,13 @@ pub(crate) fn reload(
     state
 }
 
-fn list_files(path: &Path) -> Result<Vec<PathBuf>, String> {
-    let with_path = |error: std::io::Error| format!("{}: {error}", path.display());
-    if !fs::metadata(path).map_err(with_path)?.is_dir() {
+fn list_files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
+    if !fs::metadata(path)?.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
-    for entry in fs::read_dir(path).map_err(with_path)?.take(MAX_FILES) {
-        let file = entry.map_err(with_path)?.path();
+    for entry in fs::read_dir(path)?.take(MAX_FILES) {
+        let file = entry?.path();
         if file
             .extension()
             .is_some_and(|extension| extension.eq_ignore_ascii_case("xml"))

@@ -8,6 +8,7 @@ mod attempts;
 mod cache;
 mod duplicates;
 mod entity;
+mod errors;
 mod feed;
 mod files;
 mod network;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jiff::{SignedDuration, Timestamp};
 
 use super::entity::SpEntities;
+use super::errors::FeedError;
 use super::feed::MetadataFeed;
 use super::state::{FeedState, LoadedEntry};
 use castor_cluster::documents::Documents;
@@ -31,7 +32,7 @@ pub(crate) fn reload(
     if state.is_mdq {
         // An expired entry is fetched again at the SP's next login.
         entries.retain(|copy| !copy.is_expired(now));
-        state.problem = feed.load_signers().err();
+        state.problem = feed.load_signers().err().map(|error| error.to_string());
     }
     // An empty cache is normal for MDQ, which fetches on demand.
     if entries.is_empty() && !state.is_mdq {
@@ -63,8 +64,8 @@ pub(crate) fn reload(
                 |id: &str| filter(id) && feed.url_for(id).as_ref() == Some(&cached.url);
             let text = documents.and_then(|documents| cached.load_text(documents.versions()));
             is_complete = text.is_some();
-            let text = text.ok_or("part of it has not been replicated from another node yet");
-            feed.load_entities(&text?, cached.extract.as_ref(), now, is_selected)
+            let text = text.ok_or(FeedError::NotReplicated)?;
+            feed.load_entities(&text, cached.extract.as_ref(), now, is_selected)
                 .map(Arc::new)
         });
         let is_current = loaded.is_ok();

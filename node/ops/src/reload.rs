@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_util::BoxError;
 use notify::{RecursiveMode, Watcher as _};
 use tokio::sync::mpsc;
 
@@ -27,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Components whose valid entries take effect even if other entries are invalid.
 const PARTIALLY_LOADED: [&str; 3] = ["users", "services", "attributes"];
 
-type ReloadFn = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
+type ReloadFn = Box<dyn Fn() -> Result<(), BoxError> + Send + Sync>;
 
 struct Reloadable {
     name: &'static str,
@@ -72,7 +73,7 @@ impl Reloader {
         &mut self,
         name: &'static str,
         paths: impl IntoIterator<Item = PathBuf>,
-        reload: impl Fn() -> Result<(), String> + Send + Sync + 'static,
+        reload: impl Fn() -> Result<(), BoxError> + Send + Sync + 'static,
     ) {
         self.watched.fixed.extend(paths);
         self.items.push(Reloadable {
@@ -114,8 +115,8 @@ impl Reloader {
                 self.metrics.degraded.set(item.name, None);
                 true
             }
-            Err(message) => {
-                self.report_error(item.name, message);
+            Err(error) => {
+                self.report_error(item.name, error.to_string());
                 false
             }
         }
@@ -314,7 +315,7 @@ mod tests {
             counter.fetch_add(1, Ordering::SeqCst);
             match std::fs::read_to_string(&path) {
                 Ok(text) if text == "good" => Ok(()),
-                other => Err(format!("{other:?}")),
+                other => Err(format!("{other:?}").into()),
             }
         });
         (reloader, count, metrics)

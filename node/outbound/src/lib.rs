@@ -9,6 +9,7 @@
 //! | [`target`] | parses the URL |
 //! | [`address`] | decides which addresses may be called |
 //! | [`connect`] | connects through the proxy, with TLS |
+//! | [`tls`] | the TLS client setup, also for other protocols |
 //! | [`trust`] | trusted certificates |
 //! | [`slots`] | limits concurrent calls |
 
@@ -18,6 +19,7 @@ mod error;
 mod metrics;
 mod slots;
 mod target;
+pub mod tls;
 mod trust;
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
 //! The CAs that outbound calls trust, from the system and from `outbound.ca_file`, and the
 //! credentials for the proxy.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_config::OutboundConfig;
-use castor_config::pem;
 use castor_config::source::read_bounded;
 use http::HeaderValue;
-use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
+
+use crate::tls::{self, CaFileError};
 
 /// The TLS client configuration and the proxy credentials; cheap to clone.
 #[derive(Clone)]
@@ -30,20 +30,18 @@ impl std::fmt::Debug for OutboundTrust {
 }
 
 /// An error in a file of `[outbound]`. The message includes the remedy.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("outbound.{key}: {message}")]
-pub struct TrustError {
-    key: &'static str,
-    message: String,
-}
-
-impl TrustError {
-    fn ca_file(message: String) -> Self {
-        Self {
-            key: "ca_file",
-            message,
-        }
-    }
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("outbound.ca_file: {0}")]
+    CaFile(CaFileError),
+    #[error("outbound.ca_file: {0}")]
+    Tls(rustls::Error),
+    #[error("outbound.proxy_credentials_file: {0}: {1}; write USER:PASSWORD into it")]
+    UnreadableCredentials(PathBuf, std::io::Error),
+    #[error(
+        "outbound.proxy_credentials_file: {0}: it is not one line with a colon; write USER:PASSWORD into it"
+    )]
+    MalformedCredentials(PathBuf),
 }
 
 impl OutboundTrust {
@@ -77,10 +75,8 @@ impl OutboundTrust {
             );
         }
         let ca_count = roots.len();
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| TrustError::ca_file(error.to_string()))?
+        let mut config = tls::client_builder()
+            .map_err(TrustError::Tls)?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -93,17 +89,16 @@ impl OutboundTrust {
 }
 
 fn read_proxy_credentials(path: &Path) -> Result<HeaderValue, TrustError> {
-    let invalid = |message: &dyn std::fmt::Display| TrustError {
-        key: "proxy_credentials_file",
-        message: format!("{}: {message}; write USER:PASSWORD into it", path.display()),
-    };
-    let text = Zeroizing::new(read_bounded(path).map_err(|error| invalid(&error))?);
+    let malformed = || TrustError::MalformedCredentials(path.to_owned());
+    let text = read_bounded(path)
+        .map(Zeroizing::new)
+        .map_err(|error| TrustError::UnreadableCredentials(path.to_owned(), error))?;
     let line = text.trim_start_matches('\u{feff}').trim();
     if !line.contains(':') || line.contains(char::is_control) {
-        return Err(invalid(&"it is not one line with a colon"));
+        return Err(malformed());
     }
     let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(line)))
-        .map_err(|error| invalid(&error))?;
+        .map_err(|_| malformed())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -121,20 +116,7 @@ pub fn load_root_store(ca_file: Option<&Path>) -> Result<RootCertStore, TrustErr
     }
     roots.add_parsable_certificates(system.certs);
     if let Some(path) = ca_file {
-        add_file(&mut roots, path)?;
+        tls::add_ca_file(&mut roots, path).map_err(TrustError::CaFile)?;
     }
     Ok(roots)
-}
-
-fn add_file(roots: &mut RootCertStore, path: &Path) -> Result<(), TrustError> {
-    let invalid = |message: String| TrustError::ca_file(format!("{}: {message}", path.display()));
-    let certificates = pem::read_certificates(path).map_err(|error| invalid(error.to_string()))?;
-    for (number, certificate) in (1..).zip(certificates) {
-        roots.add(certificate).map_err(|error| {
-            invalid(format!(
-                "certificate number {number} cannot be used: {error}; replace or remove it"
-            ))
-        })?;
-    }
-    Ok(())
 }

@@ -112,76 +112,48 @@ pub fn check(
     let node = node_name(config).map_err(&mut report).ok();
     let tls = load_tls(config, clock).map_err(&mut report).ok();
     let identity = node.as_ref().and_then(|node| {
-        let identity = load_identity(&config.cluster, node, clock);
+        let identity = cluster_identity(&config.cluster, node, clock);
         let may_be_renamed = lacks_host_name(config, Some(node));
         identity
             .map_err(|error| report(error.transient_if(may_be_renamed)))
             .ok()
     });
     let keys = load_keyring(config).map_err(&mut report).ok();
-    let admin_group =
-        admin_group(config).map_err(|message| report(StartupProblem::new(message, [])));
-    let users = load_users(config, keys.as_ref(), rng);
-    let file = config.authn.file.path.as_path();
-    let users = users
-        .map_err(|message| report(StartupProblem::new(message, [file])))
+    let admin_group = admin_group(config).map_err(&mut report).ok();
+    let users = load_users(config, keys.as_ref(), rng)
+        .map_err(&mut report)
         .ok();
-    let users = users.and_then(|users| {
-        Some((
-            open_databases(config, &users).map_err(&mut report).ok()?,
-            users,
-        ))
-    });
-    let directories = open_directories(config);
-    let directories = directories
-        .map_err(|message| report(StartupProblem::new(message, account_source_files(config))));
+    let databases = users
+        .as_ref()
+        .and_then(|users| open_databases(config, users).map_err(&mut report).ok());
+    let directories = open_directories(config).map_err(&mut report).ok();
     let upstreams = load_upstreams(config).map_err(&mut report).ok();
     let services = load_services(config).map_err(&mut report).ok();
     let web = load_web(config).map_err(&mut report).ok();
     let audit = check_audit_file(config).map_err(&mut report).ok();
     let sockets = sockets::check(config).map_err(&mut report).ok();
     let trust = load_trust(config).map_err(&mut report).ok();
-    match (
-        node,
-        tls,
-        identity,
-        keys,
-        admin_group.ok(),
-        users.zip(directories.ok()).zip(upstreams),
-        services,
-        web,
-        audit.and(sockets),
-        trust,
-    ) {
-        (
-            Some(node),
-            Some(tls),
-            Some(identity),
-            Some(keys),
-            Some(admin_group),
-            Some((((databases, users), (directories, sources)), upstreams)),
-            Some(services),
-            Some(web),
-            Some(()),
-            Some(trust),
-        ) => Ok(NodeInputs {
-            node,
-            tls,
-            identity: Arc::new(identity),
-            keys,
-            admin_group,
-            users,
-            databases,
+    let assemble = || {
+        audit.and(sockets)?;
+        let (directories, sources) = directories?;
+        Some(NodeInputs {
+            node: node?,
+            tls: tls?,
+            identity: Arc::new(identity?),
+            keys: keys?,
+            admin_group: admin_group?,
+            users: users?,
+            databases: databases?,
             directories,
             sources,
-            upstreams,
-            services: Arc::new(services),
-            web: Arc::new(web),
-            trust,
+            upstreams: upstreams?,
+            services: Arc::new(services?),
+            web: Arc::new(web?),
+            trust: trust?,
             loaded,
-        }),
-        _ => Err(problems),
-    }
+        })
+    };
+    assemble().ok_or(problems)
 }
 
 fn node_name(config: &Config) -> Result<NodeName, StartupProblem> {
@@ -313,26 +285,14 @@ pub fn cluster_identity(
     config: &ClusterConfig,
     node: &NodeName,
     clock: &Clock,
-) -> Result<NodeIdentity, String> {
-    load_identity(config, node, clock).map_err(|error| error.message)
-}
-
-/// Like `cluster_identity`, but the error also records whether it is transient.
-fn load_identity(
-    config: &ClusterConfig,
-    node: &NodeName,
-    clock: &Clock,
 ) -> Result<NodeIdentity, StartupProblem> {
-    let read = |key, path: &Path| {
-        read_pem(key, path).map_err(|message| StartupProblem::new(message, [path]))
-    };
-    let certificate = read("cluster.certificate", &config.certificate)?;
-    let key = read("cluster.key", &config.key)?;
-    let mut ca = read("cluster.ca_file", &config.ca_file)?;
+    let certificate = read_pem("cluster.certificate", &config.certificate)?;
+    let key = read_pem("cluster.key", &config.key)?;
+    let mut ca = read_pem("cluster.ca_file", &config.ca_file)?;
     // If the existence check fails, read the file to get a proper error.
     if config.join_ca_file().try_exists().unwrap_or(true) {
         ca.push('\n');
-        ca.push_str(&read("cluster.ca_file", &config.join_ca_file())?);
+        ca.push_str(&read_pem("cluster.ca_file", &config.join_ca_file())?);
     }
     let pem = IdentityPem {
         certificate: certificate.as_bytes(),
@@ -359,7 +319,8 @@ fn load_identity(
 fn load_keyring(config: &Config) -> Result<StoredClusterKeys, StartupProblem> {
     let path = &config.cluster.keyring_file;
     let to_problem = |message: String| StartupProblem::new(message, [path.as_path()]);
-    let text = read_text("cluster.keyring_file", path).map_err(to_problem)?;
+    let text = read_bounded(path)
+        .map_err(|error| to_problem(describe_unreadable("cluster.keyring_file", path, &error)))?;
     let text = zeroize::Zeroizing::new(text);
     let ring = KeyRing::parse(&text).map_err(|error| {
         to_problem(format!("cluster.keyring_file: {}: {error}", path.display()))
@@ -372,14 +333,13 @@ fn load_keyring(config: &Config) -> Result<StoredClusterKeys, StartupProblem> {
     })
 }
 
-fn read_text(key: &str, path: &Path) -> Result<String, String> {
-    read_bounded(path).map_err(|error| describe_unreadable(key, path, &error))
-}
-
-fn read_pem(key: &str, path: &Path) -> Result<zeroize::Zeroizing<String>, String> {
-    pem::read_text(path).map_err(|error| match error {
-        pem::PemFileError::Unreadable(error) => describe_unreadable(key, path, &error),
-        error => format!("{key}: {}: {error}", path.display()),
+fn read_pem(key: &str, path: &Path) -> Result<zeroize::Zeroizing<String>, StartupProblem> {
+    pem::read_text(path).map_err(|error| {
+        let message = match error {
+            pem::PemFileError::Unreadable(error) => describe_unreadable(key, path, &error),
+            error => format!("{key}: {}: {error}", path.display()),
+        };
+        StartupProblem::new(message, [path])
     })
 }
 
@@ -396,13 +356,13 @@ fn describe_unreadable(key: &str, path: &Path, error: &std::io::Error) -> String
 }
 
 /// Resolves the group of the administration socket, and checks that the help desk's group exists.
-fn admin_group(config: &Config) -> Result<Option<u32>, String> {
+fn admin_group(config: &Config) -> Result<Option<u32>, StartupProblem> {
     resolve_group("ops.help_desk_group", config.ops.help_desk_group.as_deref())?;
     resolve_group("ops.admin_group", config.ops.admin_group.as_deref())
 }
 
 /// Looks up a local group's id. `key` is the setting to name in an error.
-pub fn resolve_group(key: &str, name: Option<&str>) -> Result<Option<u32>, String> {
+pub fn resolve_group(key: &str, name: Option<&str>) -> Result<Option<u32>, StartupProblem> {
     let Some(name) = name else {
         return Ok(None);
     };
@@ -411,34 +371,42 @@ pub fn resolve_group(key: &str, name: Option<&str>) -> Result<Option<u32>, Strin
         let mut fields = line.split(':');
         (fields.next() == Some(name)).then(|| fields.nth(1)?.parse().ok())?
     });
-    gid.map(Some)
-        .ok_or_else(|| format!("{key}: /etc/group has no group {name:?}; add it or name another"))
+    gid.map(Some).ok_or_else(|| {
+        let message = format!("{key}: /etc/group has no group {name:?}; add it or name another");
+        StartupProblem::new(message, [])
+    })
 }
 
 fn load_users(
     config: &Config,
     keys: Option<&StoredClusterKeys>,
     rng: &Rng,
-) -> Result<Arc<FileAuthenticator>, String> {
+) -> Result<Arc<FileAuthenticator>, StartupProblem> {
+    let path = &config.authn.file.path;
+    let to_problem = |message: String| StartupProblem::new(message, [path.as_path()]);
     let budget = MemoryBudget::for_process(config);
     let pool = HashPool::start_with_memory_limit(
         budget.password_threads,
         config.authn.password.queue,
         budget.password_bytes,
     )
-    .map_err(|error| format!("authn.password.threads: {error}; use fewer"))?;
+    .map_err(|error| to_problem(format!("authn.password.threads: {error}; use fewer")))?;
     // No node starts without a key ring, but the users file is still checked, to report all problems at once.
     let key = keys.map_or_else(
         || DummyHashKey::random(rng),
         |keys| DummyHashKey::from_keyring(keys.ring()),
     );
-    let path = config.authn.file.path.clone();
-    FileAuthenticator::open(path, Arc::new(pool), key, rng.clone())
+    FileAuthenticator::open(path.clone(), Arc::new(pool), key, rng.clone())
         .map(|users| users.with_ignore_case(config.authn.file.ignore_case))
         .map(|users| {
             Arc::new(users.with_later_handlers(!config.authn.external_handler_names().is_empty()))
         })
-        .map_err(|error| format!("authn.file.path: {}", join_lines(&error.to_string())))
+        .map_err(|error| {
+            to_problem(format!(
+                "authn.file.path: {}",
+                join_lines(&error.to_string())
+            ))
+        })
 }
 
 fn open_databases(
@@ -460,14 +428,20 @@ fn open_databases(
 type Directories = Vec<Arc<LdapAuthenticator>>;
 
 /// Opens the directories and the attribute sources.
-fn open_directories(config: &Config) -> Result<(Directories, Vec<Arc<AttributeResolver>>), String> {
+fn open_directories(
+    config: &Config,
+) -> Result<(Directories, Vec<Arc<AttributeResolver>>), StartupProblem> {
     let directories = config.authn.ldap.0.iter();
     let directories = directories.map(|directory| LdapAuthenticator::open(directory).map(Arc::new));
     let sources = config.authn.attributes.0.iter();
     let sources = sources.map(|source| AttributeResolver::open(source).map(Arc::new));
     Ok((
-        directories.collect::<Result<_, _>>()?,
-        sources.collect::<Result<_, _>>()?,
+        directories
+            .collect::<Result<_, _>>()
+            .map_err(|error| StartupProblem::new(error, account_source_files(config)))?,
+        sources
+            .collect::<Result<_, _>>()
+            .map_err(|error| StartupProblem::new(error, account_source_files(config)))?,
     ))
 }
 

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use castor_config::ConfigError;
 
 /// A reason why a node cannot start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct StartupProblem {
     /// A one-line description.
     pub message: String,
@@ -30,12 +31,6 @@ impl StartupProblem {
     pub(super) fn transient_if(mut self, transient: bool) -> Self {
         self.transient |= transient;
         self
-    }
-}
-
-impl std::fmt::Display for StartupProblem {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.message)
     }
 }
 
@@ -63,12 +58,17 @@ pub fn format_lines(problems: &[StartupProblem]) -> String {
 
 /// Returns whether a path is missing or is an empty file. A permission error needs an operator.
 fn may_appear_later(path: &Path) -> bool {
-    let result = std::fs::metadata(path).and_then(|metadata| match metadata.is_dir() {
-        true => std::fs::read_dir(path).map(|_| false),
-        false if metadata.len() == 0 => Ok(true),
-        // A pipe would wait for a writer.
-        false if !metadata.is_file() => Ok(false),
-        false => File::open(path).and_then(|mut file| file.read(&mut [0]).map(|_| false)),
+    let result = std::fs::metadata(path).and_then(|metadata| {
+        if metadata.is_dir() {
+            std::fs::read_dir(path).map(|_| false)
+        } else if metadata.len() == 0 {
+            Ok(true)
+        } else if metadata.is_file() {
+            File::open(path)?.read(&mut [0]).map(|_| false)
+        } else {
+            // A pipe would wait for a writer.
+            Ok(false)
+        }
     });
     result.unwrap_or_else(|error| is_transient(&error))
 }

@@ -32,8 +32,8 @@ pub(super) fn check(config: &Config) -> Result<(), StartupProblem> {
     ];
     for (key, path) in sockets {
         if let Some(path) = path {
-            check_creatable(path).map_err(|message| {
-                StartupProblem::new(format!("{key}: {}: {message}", path.display()), [])
+            check_creatable(path).map_err(|error| {
+                StartupProblem::new(format!("{key}: {}: {error}", path.display()), [])
             })?;
         }
     }
@@ -53,9 +53,18 @@ fn unix_path(listen: &ListenAddress) -> Option<&Path> {
     }
 }
 
-fn check_creatable(path: &Path) -> Result<(), String> {
+/// Why a socket cannot be created.
+#[derive(Debug, thiserror::Error)]
+enum SocketPathError {
+    #[error("a socket's path has at most 107 bytes; name a shorter one")]
+    TooLong,
+    #[error("{0}; choose a folder the service may write to")]
+    NotWritable(rustix::io::Errno),
+}
+
+fn check_creatable(path: &Path) -> Result<(), SocketPathError> {
     if SocketAddr::from_pathname(path).is_err() {
-        return Err("a socket's path has at most 107 bytes; name a shorter one".to_owned());
+        return Err(SocketPathError::TooLong);
     }
     let folder = path.parent().filter(|f| !f.as_os_str().is_empty());
     let folder = folder.unwrap_or(Path::new("."));
@@ -63,7 +72,7 @@ fn check_creatable(path: &Path) -> Result<(), String> {
     match rustix::fs::access(folder, needed) {
         Ok(()) => Ok(()),
         Err(_) if !folder.exists() => Ok(()),
-        Err(error) => Err(format!("{error}; choose a folder the service may write to")),
+        Err(error) => Err(SocketPathError::NotWritable(error)),
     }
 }
 

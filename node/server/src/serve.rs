@@ -31,7 +31,7 @@ use super::listener::{AcceptedStream, Listener};
 use super::metrics::ServerMetrics;
 use super::observe::TimeoutFlag;
 use super::peer::{OnPrimaryPort, Peer};
-use super::timeouts::{ConnectionState, ConnectionTimeouts, TimeoutStream};
+use super::timeouts::{CloseReason, ConnectionState, ConnectionTimeouts, TimeoutStream};
 use super::tls::TlsAcceptor;
 use castor_config::HttpConfig;
 
@@ -256,12 +256,12 @@ impl Connection {
         let should_reject = self.options.should_reject.as_ref().zip(self.peer.ip());
         let is_rejected = should_reject.is_some_and(|(should_reject, ip)| should_reject(ip));
         let result = match (stream, self.options.tls.clone()) {
-            (_, Some(_)) if is_rejected => Err("starting"),
+            (_, Some(_)) if is_rejected => Err(CloseReason::Starting),
             (AcceptedStream::Tcp(stream), Some(tls)) => {
                 match tokio::time::timeout(self.options.limits.head, tls.accept(stream)).await {
                     Ok(Ok(stream)) => self.serve(stream).await,
-                    Ok(Err(_)) => Err("tls_handshake"),
-                    Err(_) => Err("tls_timeout"),
+                    Ok(Err(_)) => Err(CloseReason::TlsHandshake),
+                    Err(_) => Err(CloseReason::TlsTimeout),
                 }
             }
             (AcceptedStream::Tcp(stream), None) => self.serve(stream).await,
@@ -269,11 +269,11 @@ impl Connection {
             (AcceptedStream::Simulated(stream), _) => self.serve(stream).await,
         };
         if let Err(reason) = result {
-            ended.with_label_values(&[name, reason]).inc();
+            ended.with_label_values(&[name, reason.label()]).inc();
         }
     }
 
-    async fn serve<S>(mut self, stream: S) -> Result<(), &'static str>
+    async fn serve<S>(mut self, stream: S) -> Result<(), CloseReason>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -340,7 +340,7 @@ impl Connection {
         };
         match (shared.timed_out(), result) {
             (Some(reason), _) => Err(reason),
-            (None, result) => result.map_err(|error| error_label(&error)),
+            (None, result) => result.map_err(|error| close_reason(&error)),
         }
     }
 }
@@ -413,12 +413,12 @@ fn set_connection_close(response: &mut Response) {
         .insert(header::CONNECTION, HeaderValue::from_static("close"));
 }
 
-fn error_label(error: &hyper::Error) -> &'static str {
+fn close_reason(error: &hyper::Error) -> CloseReason {
     if error.is_parse() {
-        "malformed"
+        CloseReason::Malformed
     } else if error.is_incomplete_message() {
-        "incomplete"
+        CloseReason::Incomplete
     } else {
-        "io"
+        CloseReason::Io
     }
 }

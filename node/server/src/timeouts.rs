@@ -28,10 +28,41 @@ pub(super) struct ConnectionTimeouts {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConnectionState(Arc<ConnectionFlags>);
 
+/// Why a connection ended abnormally.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CloseReason {
+    Starting,
+    TlsHandshake,
+    TlsTimeout,
+    IdleTimeout,
+    HeaderTimeout,
+    WriteTimeout,
+    Malformed,
+    Incomplete,
+    Io,
+}
+
+impl CloseReason {
+    /// Returns the value of the metric's `reason` label.
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::TlsHandshake => "tls_handshake",
+            Self::TlsTimeout => "tls_timeout",
+            Self::IdleTimeout => "idle_timeout",
+            Self::HeaderTimeout => "header_timeout",
+            Self::WriteTimeout => "write_timeout",
+            Self::Malformed => "malformed",
+            Self::Incomplete => "incomplete",
+            Self::Io => "io",
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct ConnectionFlags {
     busy: AtomicBool,
-    timed_out: OnceLock<&'static str>,
+    timed_out: OnceLock<CloseReason>,
 }
 
 impl ConnectionState {
@@ -42,7 +73,7 @@ impl ConnectionState {
     }
 
     /// Returns the limit that was exceeded, if any.
-    pub(super) fn timed_out(&self) -> Option<&'static str> {
+    pub(super) fn timed_out(&self) -> Option<CloseReason> {
         self.0.timed_out.get().copied()
     }
 
@@ -50,7 +81,7 @@ impl ConnectionState {
         self.0.busy.load(Ordering::Relaxed)
     }
 
-    fn timeout_error(&self, reason: &'static str) -> io::Error {
+    fn timeout_error(&self, reason: CloseReason) -> io::Error {
         // Keeps the first reason, if there are several.
         let _ = self.0.timed_out.set(reason);
         io::ErrorKind::TimedOut.into()
@@ -137,8 +168,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
             }
             Poll::Pending if this.read_deadline.poll_expired(cx) => {
                 let reason = match this.phase {
-                    ReadPhase::Idle => "idle_timeout",
-                    ReadPhase::Head | ReadPhase::Busy => "header_timeout",
+                    ReadPhase::Idle => CloseReason::IdleTimeout,
+                    ReadPhase::Head | ReadPhase::Busy => CloseReason::HeaderTimeout,
                 };
                 Poll::Ready(Err(this.shared.timeout_error(reason)))
             }
@@ -170,7 +201,7 @@ impl<S: AsyncWrite + Unpin> TimeoutStream<S> {
                     self.write_deadline.set(self.timeouts.stall);
                 }
                 if self.write_deadline.poll_expired(cx) {
-                    return Poll::Ready(Err(self.shared.timeout_error("write_timeout")));
+                    return Poll::Ready(Err(self.shared.timeout_error(CloseReason::WriteTimeout)));
                 }
                 Poll::Pending
             }

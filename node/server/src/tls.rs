@@ -14,6 +14,8 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
+use x509_parser::error::X509Error;
+use x509_parser::time::ASN1Time;
 
 /// Why a certificate and key cannot be used, in one line with the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +59,8 @@ pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<TlsIdentity, 
     let leaf = chain
         .first()
         .ok_or_else(|| bad_certificate("is empty".to_owned()))?;
-    let expires = check_validity(leaf, now_ms).map_err(bad_certificate)?;
+    let expires =
+        check_validity(leaf, now_ms).map_err(|error| bad_certificate(error.to_string()))?;
     let private_key = pem::read_private_key(key).map_err(|error| bad_key(error.to_string()))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
     // `from_der` also checks that the key belongs to the certificate.
@@ -91,23 +94,28 @@ pub fn is_valid_ignoring_time(certificate: &Path, key: &Path) -> bool {
     expires.is_some_and(|expires| load(certificate, key, expires.saturating_mul(1000)).is_ok())
 }
 
+/// Why a certificate is not valid now.
+#[derive(Debug, thiserror::Error)]
+enum ValidityError {
+    #[error("the certificate cannot be read: {0}")]
+    Malformed(x509_parser::nom::Err<X509Error>),
+    #[error("the certificate expired on {0}; renew it")]
+    Expired(ASN1Time),
+    #[error("the certificate is not valid before {0}; check the clock of this machine")]
+    NotYetValid(ASN1Time),
+}
+
 /// Checks the validity period, and returns its end in seconds since the Unix epoch.
-fn check_validity(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, String> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(leaf)
-        .map_err(|error| format!("the certificate cannot be read: {error}"))?;
+fn check_validity(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, ValidityError> {
+    let (_, parsed) =
+        x509_parser::parse_x509_certificate(leaf).map_err(ValidityError::Malformed)?;
     let now = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
     let validity = parsed.validity();
     if now > validity.not_after.timestamp() {
-        return Err(format!(
-            "the certificate expired on {}; renew it",
-            validity.not_after
-        ));
+        return Err(ValidityError::Expired(validity.not_after));
     }
     if now < validity.not_before.timestamp() {
-        return Err(format!(
-            "the certificate is not valid before {}; check the clock of this machine",
-            validity.not_before
-        ));
+        return Err(ValidityError::NotYetValid(validity.not_before));
     }
     Ok(validity.not_after.timestamp())
 }

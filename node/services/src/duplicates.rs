@@ -95,6 +95,17 @@ fn client_identity(id: &str) -> String {
     format!("client {id}")
 }
 
+/// Another definition is being created for the same SP or client.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} (definition {}): {} (definition {}) is being created for {} at the same time",
+    proposed.name, proposed.key, reserved.name, reserved.key, proposed.entity_id
+)]
+pub struct ReservationConflict {
+    proposed: Box<ServiceIdentity>,
+    reserved: Box<ServiceIdentity>,
+}
+
 /// The definitions that are being created, keyed by entity id.
 #[derive(Debug, Default)]
 pub struct IdentityReservations(Mutex<HashMap<String, (ServiceIdentity, Instant)>>);
@@ -104,7 +115,7 @@ impl IdentityReservations {
     ///
     /// # Errors
     /// Fails if one is already reserved for another definition.
-    pub fn reserve(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
+    pub fn reserve(&self, proposed: &[ServiceIdentity]) -> Result<(), ReservationConflict> {
         self.try_insert(proposed, |_, _| false)
     }
 
@@ -113,7 +124,7 @@ impl IdentityReservations {
     ///
     /// # Errors
     /// Fails if a definition with a lower id holds a reservation.
-    pub fn arbitrate(&self, proposed: &[ServiceIdentity]) -> Result<(), String> {
+    pub fn arbitrate(&self, proposed: &[ServiceIdentity]) -> Result<(), ReservationConflict> {
         let numeric_id =
             |identity: &ServiceIdentity| identity.key.parse::<i64>().unwrap_or(i64::MAX);
         self.try_insert(proposed, |identity, other| {
@@ -153,7 +164,7 @@ impl IdentityReservations {
         &self,
         proposed: &[ServiceIdentity],
         wins: impl Fn(&ServiceIdentity, &ServiceIdentity) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReservationConflict> {
         let (mut reservations, now) = (self.lock(), monotonic());
         reservations.retain(|_, (_, since)| now.duration_since(*since) < RESERVATION_TTL);
         for identity in proposed {
@@ -161,11 +172,10 @@ impl IdentityReservations {
                 && other.key != identity.key
                 && !wins(identity, other)
             {
-                return Err(format!(
-                    "{} (definition {}): {} (definition {}) is being created for {} at the same \
-                     time",
-                    identity.name, identity.key, other.name, other.key, identity.entity_id
-                ));
+                return Err(ReservationConflict {
+                    proposed: Box::new(identity.clone()),
+                    reserved: Box::new(other.clone()),
+                });
             }
         }
         let new = proposed
@@ -299,7 +309,7 @@ mod tests {
             .reserve(second)
             .and_then(|()| node_b.arbitrate(second))
             .unwrap();
-        let errors = node_a.arbitrate(second).unwrap_err();
+        let errors = node_a.arbitrate(second).unwrap_err().to_string();
         assert!(errors.contains("Wiki (definition 1)"), "{errors}");
         node_b.arbitrate(first).unwrap();
         // Sequential requests: the first wins.

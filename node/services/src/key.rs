@@ -19,6 +19,19 @@ pub struct ServicePublicKey {
     key: Arc<Pkcs1PublicEncryptingKey>,
 }
 
+/// Why a service's public key cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceKeyError {
+    #[error(transparent)]
+    Pem(#[from] pem::PemFileError),
+    #[error("holds no `PUBLIC KEY` in PEM or DER")]
+    Missing,
+    #[error("is not an RSA public key of at least 2048 bits")]
+    Unsupported,
+    #[error("is not usable for encryption")]
+    CannotEncrypt,
+}
+
 impl fmt::Debug for ServicePublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -34,15 +47,11 @@ impl ServicePublicKey {
     ///
     /// # Errors
     /// Fails unless the input is an RSA public key of at least 2048 bits.
-    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let pem = pem::decode(bytes).map_err(|error| error.to_string())?;
-        let der = pem
-            .public_key()
-            .ok_or("holds no `PUBLIC KEY` in PEM or DER")?;
-        let key = PublicEncryptingKey::from_der(der)
-            .map_err(|_| "is not an RSA public key of at least 2048 bits".to_owned())?;
-        let key = Pkcs1PublicEncryptingKey::new(key)
-            .map_err(|_| "is not usable for encryption".to_owned())?;
+    pub fn parse(bytes: &[u8]) -> Result<Self, ServiceKeyError> {
+        let pem = pem::decode(bytes)?;
+        let der = pem.public_key().ok_or(ServiceKeyError::Missing)?;
+        let key = PublicEncryptingKey::from_der(der).map_err(|_| ServiceKeyError::Unsupported)?;
+        let key = Pkcs1PublicEncryptingKey::new(key).map_err(|_| ServiceKeyError::CannotEncrypt)?;
         Ok(Self { key: Arc::new(key) })
     }
 
@@ -69,7 +78,7 @@ mod tests {
         let private_key = Pkcs1PrivateDecryptingKey::new(private_key).unwrap();
         for file in [der.as_slice(), pem.as_bytes()] {
             let key = ServicePublicKey::parse(file).unwrap();
-            assert_eq!(format!("{key:?}"), "EncryptingKey(RSA, 2048 bits)");
+            assert_eq!(format!("{key:?}"), "ServicePublicKey(RSA, 2048 bits)");
             let text = STANDARD.decode(key.encrypt("Zoë").unwrap()).unwrap();
             let mut out = vec![0; private_key.min_output_size()];
             assert_eq!(

@@ -20,6 +20,15 @@ pub struct StoredDefinition {
     pub text: Arc<str>,
 }
 
+/// Why a definition cannot be stored.
+#[derive(Debug, thiserror::Error)]
+pub enum StoredDefinitionError {
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Invalid(Vec<DefinitionDiagnostic>),
+    #[error("id: must be {0}, under which it is stored")]
+    IdMismatch(String),
+}
+
 impl StoredDefinition {
     /// Returns the pseudo-path that identifies a stored definition in messages.
     pub fn display_path(key: &str) -> PathBuf {
@@ -48,21 +57,16 @@ impl StoredDefinition {
     ///
     /// # Errors
     /// Returns all errors, one per line.
-    pub fn validate(&self) -> Result<Vec<DefinitionDiagnostic>, String> {
+    pub fn validate(&self) -> Result<Vec<DefinitionDiagnostic>, StoredDefinitionError> {
         let file = self.parse();
-        let mut errors: Vec<String> = file.report.errors.iter().map(ToString::to_string).collect();
+        if !file.report.errors.is_empty() {
+            return Err(StoredDefinitionError::Invalid(file.report.errors));
+        }
         let id = file.outline.id.map(|id| id.to_string());
-        if errors.is_empty() && id.as_deref() != Some(self.key.as_str()) {
-            errors.push(format!(
-                "id: must be {}, under which it is stored",
-                self.key
-            ));
+        if id.as_ref() != Some(&self.key) {
+            return Err(StoredDefinitionError::IdMismatch(self.key.clone()));
         }
-        if errors.is_empty() {
-            Ok(file.report.warnings)
-        } else {
-            Err(errors.join("\n"))
-        }
+        Ok(file.report.warnings)
     }
 }
 

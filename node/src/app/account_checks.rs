@@ -40,6 +40,15 @@ enum AccountSource<'a> {
     Database(&'a SqlAuthenticator),
 }
 
+/// Why an account cannot be looked up.
+#[derive(Debug, thiserror::Error)]
+enum AccountLookupError {
+    #[error(transparent)]
+    Directory(#[from] castor_ldap::LdapError),
+    #[error("{0}")]
+    Database(String),
+}
+
 /// The state of one user in a source.
 enum AccountPresence {
     Active(AccountId),
@@ -55,14 +64,13 @@ impl AccountSource<'_> {
         }
     }
 
-    async fn find(self, name: &str) -> Result<AccountPresence, String> {
+    async fn find(self, name: &str) -> Result<AccountPresence, AccountLookupError> {
         match self {
             // Search by the `user_name` attribute, because users may log in with a different one.
             Self::Directory(handler) => match handler
                 .directory()
                 .find_by_attribute(handler.name_attribute(), Some(name))
-                .await
-                .map_err(|error| error.to_string())?
+                .await?
                 .as_slice()
             {
                 [] => Ok(AccountPresence::Missing),
@@ -78,7 +86,7 @@ impl AccountSource<'_> {
                     Ok(AccountPresence::Missing)
                 }
                 HandlerOutcome::Rejected(AuthnRejection::Disabled) => Ok(AccountPresence::Disabled),
-                HandlerOutcome::Unavailable(error) => Err(error),
+                HandlerOutcome::Unavailable(cause) => Err(AccountLookupError::Database(cause)),
                 _ => Ok(AccountPresence::Active(AccountId::Unknown)),
             },
         }

@@ -11,9 +11,9 @@ use prometheus::core::Collector;
 
 use super::AppError;
 use super::reloads::fingerprint;
-use castor_authn::attributes::AttributeResolver;
+use castor_authn::attributes::{AttributeFileError, AttributeResolver, AttributeSourceOpenError};
 use castor_authn::file::FileAuthenticator;
-use castor_authn::ldap::LdapAuthenticator;
+use castor_authn::ldap::{DirectoryError, DirectoryOpenError, LdapAuthenticator};
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, ReloadableList};
 use castor_config::{AttributeSource, AuthnConfig, DirectoryConfig};
@@ -51,12 +51,12 @@ struct Configured<S, T> {
 
 impl<S: Clone + PartialEq, T> Configured<S, T> {
     /// Reuses the instance with the same settings and file contents, or opens a new one.
-    fn reuse_or_open(
+    fn reuse_or_open<E>(
         previous: &[Self],
         settings: &S,
         files: &[PathBuf],
-        open: impl FnOnce(&S) -> Result<T, String>,
-    ) -> Result<Self, String> {
+        open: impl FnOnce(&S) -> Result<T, E>,
+    ) -> Result<Self, E> {
         let files_digest = fingerprint(files);
         let mut previous = previous.iter();
         let unchanged =
@@ -70,6 +70,25 @@ impl<S: Clone + PartialEq, T> Configured<S, T> {
             },
         })
     }
+}
+
+/// Why a reload did not take effect, or only in part.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SourceReloadError {
+    #[error(transparent)]
+    Directory(#[from] DirectoryOpenError),
+    #[error(transparent)]
+    AttributeSource(#[from] AttributeSourceOpenError),
+    #[error(
+        "authn.ldap: all directories are gone from the configuration; the earlier ones stay in force until the node starts again"
+    )]
+    NoDirectories,
+    #[error(
+        "{0}; the earlier directories stay in force: correct it, or reload the service when the directory responds"
+    )]
+    Probe(DirectoryError),
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Files(Vec<AttributeFileError>),
 }
 
 impl AccountSources {
@@ -104,7 +123,7 @@ impl AccountSources {
             databases: inputs.databases.clone(),
             rest: rest
                 .transpose()
-                .map_err(|message| AppError::Configuration(vec![message]))?,
+                .map_err(|error| AppError::Configuration(vec![error.to_string()]))?,
             handlers: Vec::new().into(),
             directories: inputs.directories.clone().into(),
             sources: inputs.sources.clone().into(),
@@ -134,7 +153,7 @@ impl AccountSources {
     /// # Errors
     /// If one cannot be opened, nothing changes. If an attribute file is invalid, only that file
     /// keeps its old content.
-    pub(super) fn reload(&self, authn: &AuthnConfig) -> Result<(), String> {
+    pub(super) fn reload(&self, authn: &AuthnConfig) -> Result<(), SourceReloadError> {
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let directories = authn.ldap.0.iter().map(|settings| {
             let files = directory_files(settings);
@@ -172,7 +191,7 @@ impl AccountSources {
         let (directories, sources) = current;
         let kept = sources.iter().filter(|item| contains(&old.1, item));
         let failures = kept.filter_map(|source| source.file()?.reload().err());
-        let errors: Vec<String> = failures.collect();
+        let errors: Vec<_> = failures.collect();
         if !same_instances(&old.1, &sources) {
             self.sources.replace(sources);
         }
@@ -184,7 +203,7 @@ impl AccountSources {
         if errors.is_empty() {
             Ok(())
         } else {
-            Err(errors.join("\n"))
+            Err(SourceReloadError::Files(errors))
         }
     }
 
@@ -205,13 +224,9 @@ impl AccountSources {
 fn probe_new_directories(
     old: &[Configured<DirectoryConfig, LdapAuthenticator>],
     current: &[Configured<DirectoryConfig, LdapAuthenticator>],
-) -> Result<(), String> {
+) -> Result<(), SourceReloadError> {
     if current.is_empty() && !old.is_empty() {
-        return Err(
-            "authn.ldap: all directories are gone from the configuration; the earlier ones stay in force until the node \
-             starts again"
-                .to_owned(),
-        );
+        return Err(SourceReloadError::NoDirectories);
     }
     let is_new = |item: &&Configured<_, _>| {
         !old.iter()
@@ -220,12 +235,7 @@ fn probe_new_directories(
     let runtime = tokio::runtime::Handle::current();
     for directory in current.iter().filter(is_new) {
         let result = runtime.block_on(directory.instance.probe());
-        result.map_err(|message| {
-            format!(
-                "{message}; the earlier directories stay in force: correct it, or reload the service \
-                 when the directory responds"
-            )
-        })?;
+        result.map_err(SourceReloadError::Probe)?;
     }
     Ok(())
 }

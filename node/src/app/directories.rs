@@ -80,7 +80,7 @@ impl ProblemSlot {
             if directory.may_poll() {
                 match directory.probe().await {
                     Ok(()) => break,
-                    Err(message) => self.set(Some(message)),
+                    Err(error) => self.set(Some(error.to_string())),
                 }
             }
             sleep(RETRY_INTERVAL).await;
@@ -228,7 +228,7 @@ pub(super) mod tests {
             }
         };
         let directory = mock_directory("", respond).await;
-        slot.set(directory.probe().await.err());
+        slot.set(directory.probe().await.err().map(|error| error.to_string()));
         assert_eq!(gauge.get(), 1);
         let credential = PasswordCredential::new("ada", "secret").unwrap();
         let verdict = directory.authenticate(&credential).await;
@@ -251,7 +251,14 @@ pub(super) mod tests {
         );
         let directory = mock_directory(&settings, |_| Err(49)).await;
         assert!(directory.may_poll());
-        assert!(directory.probe().await.unwrap_err().contains("code 49"));
+        assert!(
+            directory
+                .probe()
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("code 49")
+        );
         assert!(!directory.may_poll(), "the account could stay locked");
     }
 }

@@ -12,9 +12,9 @@ use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
 use castor_cluster::documents::saml_key::StoredSamlKey;
 use castor_cluster::documents::{
-    CONSENT, DocumentChange, Documents, DocumentsDeps, GENERATIONS, LocalDocuments, OIDC_KEY,
-    SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE, SETTING, ServiceEdit, ServiceTransition,
-    ServiceTransitions, list_revocations,
+    CONSENT, ChangeValidator, DocumentChange, Documents, DocumentsDeps, GENERATIONS,
+    LocalDocuments, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE, SETTING,
+    ServiceEdit, ServiceTransition, ServiceTransitions, list_revocations,
 };
 use castor_cluster::peer_query::PeerQueries;
 use castor_config::LiveConfig;
@@ -25,10 +25,12 @@ use castor_preflight::NodeInputs;
 use castor_services::ServiceRegistry;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::file::ServiceFolder;
+use castor_services::generations::GenerationEnds;
 use castor_services::generations::ServiceState;
 use castor_services::stored::StoredDefinition;
 use castor_sso::consents::ConsentRecord;
 use castor_sso::factors::MfaRecord;
+use castor_util::BoxError;
 use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
 
@@ -172,59 +174,27 @@ pub(super) fn register_validators(
                 change.content.as_deref(),
             ) {
                 Ok(()) => {}
-                Err(ClusterSettingError::Invalid(reason)) => return Err(reason),
-                Err(overridden) => notes.push(overridden.to_string()),
+                Err(error @ ClusterSettingError::Overridden { .. }) => {
+                    notes.push(error.to_string())
+                }
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(notes)
     };
     documents.set_validator(SETTING, Arc::new(settings));
-    let saml_keys = |changes: &[DocumentChange]| {
-        let contents = changes
-            .iter()
-            .filter_map(|change| change.content.as_deref());
-        for content in contents {
-            StoredSamlKey::parse(content)?;
-        }
-        Ok(Vec::new())
-    };
-    documents.set_validator(SAML_KEY, Arc::new(saml_keys));
-    let oidc_keys = |changes: &[DocumentChange]| {
-        let mut contents = changes
-            .iter()
-            .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(|content| oidc_key::StoredOidcKey::parse(content).map(|_| ()))?;
-        Ok(Vec::new())
-    };
-    documents.set_validator(OIDC_KEY, Arc::new(oidc_keys));
-    let names = |changes: &[DocumentChange]| {
-        let mut contents = changes
-            .iter()
-            .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(name_ids::validate_shard)?;
-        Ok(Vec::new())
-    };
-    documents.set_validator(NAME_IDS, Arc::new(names));
-    let factors = |changes: &[DocumentChange]| {
-        let contents = changes
-            .iter()
-            .filter_map(|change| change.content.as_deref());
-        for content in contents {
-            let parsed = serde_json::from_str::<MfaRecord>(content);
-            parsed.map_err(|error| error.to_string())?;
-        }
-        Ok(Vec::new())
-    };
-    documents.set_validator(SECOND_FACTOR, Arc::new(factors));
-    let consents = |changes: &[DocumentChange]| {
-        let mut contents = changes
-            .iter()
-            .filter_map(|change| change.content.as_deref());
-        contents.try_for_each(|content| ConsentRecord::decode(content).map(drop))?;
-        Ok(Vec::new())
-    };
-    documents.set_validator(CONSENT, Arc::new(consents));
-    documents.set_validator(GENERATIONS, Arc::new(super::generations::validate));
+    documents.set_validator(SAML_KEY, parsing_validator(StoredSamlKey::parse));
+    documents.set_validator(OIDC_KEY, parsing_validator(oidc_key::StoredOidcKey::parse));
+    documents.set_validator(NAME_IDS, parsing_validator(name_ids::validate_shard));
+    documents.set_validator(
+        SECOND_FACTOR,
+        parsing_validator(|text| serde_json::from_str::<MfaRecord>(text)),
+    );
+    documents.set_validator(CONSENT, parsing_validator(ConsentRecord::decode));
+    documents.set_validator(
+        GENERATIONS,
+        parsing_validator(|text| serde_json::from_str::<GenerationEnds>(text)),
+    );
     // Metadata needs no validator, because every node verifies it before use.
     documents.set_validator(
         SAML_METADATA,
@@ -232,11 +202,26 @@ pub(super) fn register_validators(
     );
 }
 
+/// Returns a validator that accepts any content that `parse` accepts.
+fn parsing_validator<T, E: Into<BoxError>>(
+    parse: impl Fn(&str) -> Result<T, E> + Send + Sync + 'static,
+) -> ChangeValidator {
+    Arc::new(move |changes| {
+        for content in changes
+            .iter()
+            .filter_map(|change| change.content.as_deref())
+        {
+            parse(content).map_err(Into::into)?;
+        }
+        Ok(Vec::new())
+    })
+}
+
 /// Returns the warnings for changed definitions, or all of their errors.
 fn validate_definitions(
     folder: &ServiceFolder,
     changes: &[DocumentChange],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, BoxError> {
     let (mut notes, mut errors, files) = (Vec::new(), Vec::new(), folder.files());
     for change in changes {
         let DocumentId { key, .. } = &change.id;
@@ -256,7 +241,7 @@ fn validate_definitions(
         }
     }
     if !errors.is_empty() {
-        return Err(errors.join("\n"));
+        return Err(errors.join("\n").into());
     }
     let identities = changes.iter().filter_map(|change| {
         let DocumentId { key, .. } = &change.id;

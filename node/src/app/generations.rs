@@ -19,17 +19,6 @@ fn document_id() -> DocumentId {
     DocumentId::new(GENERATIONS, "services")
 }
 
-/// Refuses a document that this release cannot read.
-pub(super) fn validate(changes: &[DocumentChange]) -> Result<Vec<String>, String> {
-    for content in changes
-        .iter()
-        .filter_map(|change| change.content.as_deref())
-    {
-        serde_json::from_str::<GenerationEnds>(content).map_err(|error| error.to_string())?;
-    }
-    Ok(Vec::new())
-}
-
 /// Merges the stored end times into the registry. Returns a change if this node has times that are
 /// not stored yet.
 pub(super) fn merge(documents: &Documents, services: &ServiceRegistry) -> Option<DocumentChange> {

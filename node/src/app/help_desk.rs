@@ -12,7 +12,8 @@ use castor_server::Listener;
 /// Fails if the group does not exist or the socket cannot be created.
 pub(super) fn bind(ops: &OpsConfig) -> Result<Option<Listener>, AppError> {
     let group = preflight::resolve_group("ops.help_desk_group", ops.help_desk_group.as_deref());
-    let Some(group) = group.map_err(|message| AppError::Configuration(vec![message]))? else {
+    let Some(group) = group.map_err(|error| AppError::Configuration(vec![error.to_string()]))?
+    else {
         return Ok(None);
     };
     let socket = ListenAddress::Unix(ops.help_desk_socket.clone());

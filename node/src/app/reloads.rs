@@ -24,8 +24,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
     add_replication(&mut reloader, shared);
     let (audit, live) = (shared.audit.clone(), shared.config.clone());
     reloader.add("audit", [], move || {
-        let changed = audit.reconfigure(&live.load().audit);
-        changed.map_err(|error| error.to_string())
+        Ok(audit.reconfigure(&live.load().audit)?)
     });
     add_http_certificate(&mut reloader, shared);
     add_cluster_certificate(&mut reloader, inputs.node.clone(), shared);
@@ -35,7 +34,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
     );
     reloader.add("join keys", [join_keys], move || {
         keys.reload_join_keys()
-            .map_err(|error| format!("{error:#}"))
+            .map_err(|error| format!("{error:#}").into())
     });
     add_outbound_trust(&mut reloader, shared);
     add_upstreams(&mut reloader, shared);
@@ -49,14 +48,20 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         users.apply_config(&live.load().authn);
         let reloaded = users.reload();
         monitor.report();
-        reloaded.map(|_| ()).map_err(|error| error.to_string())
+        reloaded?;
+        Ok(())
     });
     let (accounts, live) = (shared.accounts.clone(), shared.config.clone());
     // An error in one directory or source leaves all of them unchanged.
-    reloader.add("authn", [], move || accounts.reload(&live.load().authn));
+    reloader.add(
+        "authn",
+        [],
+        move || Ok(accounts.reload(&live.load().authn)?),
+    );
     let sources = shared.accounts.sources.clone();
     reloader.add("attributes", [], move || {
-        castor_authn::attributes::AttributeResolver::problems(&sources.load()).map_or(Ok(()), Err)
+        castor_authn::attributes::AttributeResolver::problems(&sources.load())
+            .map_or(Ok(()), |report| Err(report.into()))
     });
     let live = shared.config.clone();
     reloader.watch_dynamic(move || account_sources::watched_files(&live.load().authn));
@@ -68,7 +73,8 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         }
         let reloaded = services.reload();
         monitor.report();
-        reloaded.map(|_| ()).map_err(|error| error.to_string())
+        reloaded?;
+        Ok(())
     });
     let (web, live) = (Arc::clone(&inputs.web), shared.config.clone());
     let folders: Vec<PathBuf> = {
@@ -76,10 +82,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
         let folders = [&config.web.template_folder, &config.web.asset_folder];
         folders.into_iter().flatten().cloned().collect()
     };
-    reloader.add("web", folders, move || {
-        web.reload(&live.load().web)
-            .map_err(|error| error.to_string())
-    });
+    reloader.add("web", folders, move || Ok(web.reload(&live.load().web)?));
     // Run last, because it reports the results of the other steps to the peers.
     let doctor = shared.doctor.clone();
     reloader.add("doctor", [], move || {
@@ -100,7 +103,7 @@ fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, shared: &No
         .chain(loaded.sources.override_file())
         .collect();
     reloader.add("configuration", files, move || {
-        let need_restart = live.reload().map_err(|error| error.to_string())?;
+        let need_restart = live.reload()?;
         if !need_restart.is_empty() {
             // Log reference: files/restart | These settings cannot be reloaded | Restart the nodes one at a time
             tracing::warn!(
@@ -114,9 +117,7 @@ fn add_configuration(reloader: &mut Reloader, loaded: &LoadedConfig, shared: &No
         }
         degraded.set("settings", (!ignored.is_empty()).then_some(ignored));
         match &logging {
-            Some(logging) => logging
-                .set_level(&live.load().log.level)
-                .map_err(|error| error.to_string()),
+            Some(logging) => Ok(logging.set_level(&live.load().log.level)?),
             None => Ok(()),
         }
     });
@@ -150,7 +151,7 @@ fn add_http_certificate(reloader: &mut Reloader, shared: &NodeComponents) {
     };
     reloader.add("http.tls", files, move || {
         let loaded = preflight::http_identity(&live.load(), &clock);
-        if let Some(identity) = loaded.map_err(|error| error.to_string())? {
+        if let Some(identity) = loaded? {
             acceptor.replace(&identity);
             record_http_expiry(&metrics, &identity);
         }
@@ -209,14 +210,16 @@ fn add_outbound_trust(reloader: &mut Reloader, shared: &NodeComponents) {
         .collect();
     reloader.add("outbound", files, move || {
         let trust = OutboundTrust::from_settings(&live.load().outbound);
-        outbound.set_trust(trust.map_err(|error| error.to_string())?);
+        outbound.set_trust(trust?);
         Ok(())
     });
 }
 
 fn add_upstreams(reloader: &mut Reloader, shared: &NodeComponents) {
     let (upstreams, live) = (shared.upstreams.clone(), shared.config.clone());
-    reloader.add("upstream", [], move || upstreams.reload(&live.load().authn));
+    reloader.add("upstream", [], move || {
+        Ok(upstreams.reload(&live.load().authn)?)
+    });
     let live = shared.config.clone();
     reloader.watch_dynamic(move || castor_upstream::files(&live.load().authn));
 }

@@ -86,7 +86,7 @@ async fn read_attributes(source: &AttributeResolver, name: &str) -> String {
                 .map(|(name, values)| format!("{name}={}", values.join(",")));
             pairs.collect::<Vec<_>>().join(" ")
         }
-        Err(error) => error,
+        Err(error) => error.to_string(),
     }
 }
 

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
+use crate::errors::ProviderSettingError;
 use crate::exchange::{
     BrowserMessage, CallbackMessage, UpstreamClaims, UpstreamError, UpstreamRequest, invalid,
 };
@@ -35,7 +36,9 @@ struct GitHubEmail {
 }
 
 impl GitHubUpstream {
-    pub(crate) fn load(settings: &upstream::GitHubUpstreamConfig) -> Result<Self, String> {
+    pub(crate) fn load(
+        settings: &upstream::GitHubUpstreamConfig,
+    ) -> Result<Self, ProviderSettingError> {
         let (site, api) = match settings.url.as_ref().map(|url| url.trim_end_matches('/')) {
             None | Some("https://github.com") => {
                 ("https://github.com", "https://api.github.com".to_owned())

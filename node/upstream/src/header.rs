@@ -7,11 +7,12 @@
 use castor_config::upstream;
 use http::HeaderMap;
 
+use crate::errors::ProviderSettingError;
 use crate::exchange::{CallbackMessage, UpstreamClaims, UpstreamError, invalid};
 use crate::provider::{UpstreamProvider, read_secret};
 
 const SECRET_HEADER: &str = "Castor-Proxy-Secret";
-const MIN_SECRET_CHARS: usize = 24;
+pub(crate) const MIN_SECRET_CHARS: usize = 24;
 
 pub(crate) struct HeaderUpstream {
     settings: upstream::HeaderUpstreamConfig,
@@ -35,12 +36,13 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a st
 }
 
 impl HeaderUpstream {
-    pub(crate) fn load(settings: &upstream::HeaderUpstreamConfig) -> Result<Self, String> {
+    pub(crate) fn load(
+        settings: &upstream::HeaderUpstreamConfig,
+    ) -> Result<Self, ProviderSettingError> {
         let secret = read_secret("header.secret_file", &settings.secret_file)?;
         if secret.len() < MIN_SECRET_CHARS {
-            return Err(format!(
-                "header.secret_file: {}: has fewer than {MIN_SECRET_CHARS} characters; fill it with `openssl rand -hex 32`",
-                settings.secret_file.display()
+            return Err(ProviderSettingError::ShortSecret(
+                settings.secret_file.clone(),
             ));
         }
         Ok(Self {

@@ -9,6 +9,7 @@
 //! | `provider` | the protocol-independent interface of an IdP, and its URLs |
 //! | `oidc`, `github`, `saml`, `cas`, `header` | the protocols |
 //! | `exchange` | requests, responses and errors |
+//! | `errors` | errors in the settings |
 //! | `identity` | mapping claims to a user |
 //! | `http_client`, `cache` | HTTP requests, and cached metadata and keys |
 //! | `rest` | a REST service that verifies passwords |
@@ -17,6 +18,7 @@
 
 mod cache;
 mod cas;
+mod errors;
 mod exchange;
 mod github;
 mod header;
@@ -42,6 +44,7 @@ use jiff::Timestamp;
 use prometheus::{IntCounterVec, IntGaugeVec, Opts, Registry};
 use tokio::task::JoinSet;
 
+pub use errors::ProviderLoadError;
 pub use exchange::{
     BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
     UpstreamErrorKind, UpstreamLogout, UpstreamRequest,
@@ -74,7 +77,9 @@ struct UpstreamsInner {
 ///
 /// # Errors
 /// Returns a message with the setting of the first unusable file, and the remedy.
-pub fn load_providers(authn: &AuthnConfig) -> Result<Vec<Arc<UpstreamProvider>>, String> {
+pub fn load_providers(
+    authn: &AuthnConfig,
+) -> Result<Vec<Arc<UpstreamProvider>>, ProviderLoadError> {
     let configured = authn.upstream.0.iter();
     configured
         .map(|settings| UpstreamProvider::load(settings).map(Arc::new))
@@ -140,7 +145,7 @@ impl Upstreams {
     ///
     /// # Errors
     /// See [`load_providers`]. On error, no provider is replaced.
-    pub fn reload(&self, authn: &AuthnConfig) -> Result<(), String> {
+    pub fn reload(&self, authn: &AuthnConfig) -> Result<(), ProviderLoadError> {
         let mut providers = load_providers(authn)?;
         for new in &mut providers {
             if let Some(old) = self.find(new.name()).filter(|old| old.has_same_config(new)) {

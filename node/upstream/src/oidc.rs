@@ -20,6 +20,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::cache::{FetchCache, Freshness};
+use crate::errors::ProviderSettingError;
 use crate::exchange::EMAIL_VERIFIED_CLAIMS;
 use crate::exchange::{
     BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
@@ -82,7 +83,9 @@ pub(crate) fn authorization_code<'a>(
 }
 
 impl OidcUpstream {
-    pub(crate) fn load(settings: &upstream::OidcUpstreamConfig) -> Result<Self, String> {
+    pub(crate) fn load(
+        settings: &upstream::OidcUpstreamConfig,
+    ) -> Result<Self, ProviderSettingError> {
         Ok(Self {
             settings: settings.clone(),
             secret: read_secret("oidc.client_secret_file", &settings.client_secret_file)?,

@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 
 use crate::cache::timeout_error;
 use crate::cas::CasUpstream;
+use crate::errors::{ProviderLoadError, ProviderSettingError};
 use crate::exchange::EMAIL_VERIFIED_CLAIMS;
 use crate::exchange::{
     BrowserMessage, CallbackMessage, RemoteSession, UpstreamClaims, UpstreamError,
@@ -71,11 +72,15 @@ impl fmt::Debug for UpstreamProvider {
 }
 
 /// Reads a secret from a file. `setting` is used in errors.
-pub(crate) fn read_secret(setting: &str, path: &Path) -> Result<Zeroizing<String>, String> {
-    let describe = |detail: &dyn fmt::Display| format!("{setting}: {}: {detail}", path.display());
-    let text = Zeroizing::new(read_bounded(path).map_err(|error| describe(&error))?);
+pub(crate) fn read_secret(
+    setting: &'static str,
+    path: &Path,
+) -> Result<Zeroizing<String>, ProviderSettingError> {
+    let text = read_bounded(path)
+        .map(Zeroizing::new)
+        .map_err(|error| ProviderSettingError::Unreadable(setting, path.to_owned(), error))?;
     match text.trim() {
-        "" => Err(describe(&"the file is empty")),
+        "" => Err(ProviderSettingError::EmptySecret(setting, path.to_owned())),
         secret => Ok(secret.to_owned().into()),
     }
 }
@@ -99,8 +104,11 @@ async fn with_timeout<T>(
 }
 
 impl UpstreamProvider {
-    pub(crate) fn load(settings: &UpstreamConfig) -> Result<Self, String> {
-        let describe = |detail: String| format!("authn.upstream ({}): {detail}", settings.name);
+    pub(crate) fn load(settings: &UpstreamConfig) -> Result<Self, ProviderLoadError> {
+        let with_name = |cause| ProviderLoadError {
+            name: settings.name.clone(),
+            cause: Box::new(cause),
+        };
         let mut digest = blake3::Hasher::new();
         for file in settings.files() {
             let bytes = Zeroizing::new(std::fs::read(file).unwrap_or_default());
@@ -122,12 +130,14 @@ impl UpstreamProvider {
             Some(UpstreamProtocolConfig::Header(config)) => {
                 HeaderUpstream::load(config).map(ProtocolClient::Header)
             }
-            None => Err("has no protocol".to_owned()),
+            None => Err(ProviderSettingError::NoProtocol),
         };
         Ok(Self {
             settings: settings.clone(),
-            pattern: settings.compile_user_pattern().map_err(describe)?,
-            client: client.map_err(describe)?,
+            pattern: settings
+                .compile_user_pattern()
+                .map_err(|error| with_name(ProviderSettingError::UserPattern(error)))?,
+            client: client.map_err(with_name)?,
             digest: digest.finalize(),
             last_results: Mutex::default(),
         })

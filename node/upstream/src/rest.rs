@@ -31,13 +31,18 @@ pub struct RestAuthenticator {
     outbound: OutboundClient,
 }
 
+/// The URL of the REST service is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("authn.rest.url: {0}")]
+pub struct RestUrlError(CallError);
+
 impl RestAuthenticator {
     /// Creates a handler for the URL.
     ///
     /// # Errors
     /// Fails if the URL is invalid.
-    pub fn new(url: &str, outbound: OutboundClient) -> Result<Self, String> {
-        let target = CallTarget::parse(url).map_err(|error| format!("authn.rest.url: {error}"))?;
+    pub fn new(url: &str, outbound: OutboundClient) -> Result<Self, RestUrlError> {
+        let target = CallTarget::parse(url).map_err(RestUrlError)?;
         Ok(Self { target, outbound })
     }
 

@@ -16,3 +16,6 @@ pub mod percent;
 pub mod text;
 
 pub use castor_macros::boxed;
+
+/// The error of a callback whose implementations fail in unrelated ways. Its caller only reports it.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

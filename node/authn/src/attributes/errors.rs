@@ -1,11 +1,55 @@
-//! Database errors. Each message names the setting or a remedy.
+//! Errors of attribute sources and databases. Each message names the setting or a remedy.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use castor_config::pem;
+use super::file::AttributeFileError;
+use crate::ldap::{AttributeLookupError, DirectoryOpenError, PasswordFileError};
+use castor_config::{DurationError, pem};
 
 const URL_EXAMPLE: &str = "such as postgresql://castor@db.example.edu/hr";
+
+/// The settings of an attribute source cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("authn.attributes ({name}): {cause}")]
+pub struct AttributeSourceOpenError {
+    pub(super) name: String,
+    pub(super) cause: Box<BackendOpenError>,
+}
+
+/// Why the file, directory or database of a source cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BackendOpenError {
+    #[error(transparent)]
+    File(#[from] AttributeFileError),
+    #[error(transparent)]
+    Directory(#[from] DirectoryOpenError),
+    #[error(transparent)]
+    Database(#[from] DatabaseConfigError),
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+}
+
+/// Why a source returned no attributes. Concurrent logins of one user share the error.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum AttributeSourceError {
+    #[error(transparent)]
+    Database(Arc<DatabaseFetchError>),
+    #[error(transparent)]
+    Directory(Arc<AttributeLookupError>),
+    #[error("skipped because it failed a moment ago")]
+    RecentOutage,
+}
+
+/// Why the placeholders of a query are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum QueryTemplateError {
+    #[error("{{{0}}} is in quotes: remove them, because it is passed as a bound parameter")]
+    QuotedPlaceholder(String),
+    #[error("has no {{user}}: it would return the same rows for every user")]
+    NoPlaceholder,
+}
 
 /// Why the settings of a database cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +73,7 @@ pub enum DatabaseConfigError {
     InvalidUrl(#[from] sqlx::Error),
     /// `password_file` is unreadable or empty.
     #[error("password_file: {0}")]
-    PasswordFile(String),
+    PasswordFile(PasswordFileError),
     /// `ca_file` has no readable certificates.
     #[error("ca_file: {}: {}", .0.display(), .1)]
     CaFile(PathBuf, pem::PemFileError),
@@ -38,13 +82,13 @@ pub enum DatabaseConfigError {
     RemoteWithoutTls,
     /// `query` is malformed.
     #[error("query: {0}")]
-    Query(String),
+    Query(QueryTemplateError),
     /// The login query has a placeholder other than `{user}`.
     #[error("query: {{{0}}} is unknown before the login; use only {{user}}")]
     UnknownPlaceholder(String),
     /// A duration is malformed or out of range.
     #[error("{0}")]
-    InvalidDuration(String),
+    InvalidDuration(DurationError),
     /// The connection pool cannot be built.
     #[error(transparent)]
     Pool(#[from] deadpool::managed::BuildError),
@@ -52,7 +96,7 @@ pub enum DatabaseConfigError {
 
 /// A failed connection attempt, with the message of the database or the driver.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DatabaseConnectError {
+pub enum DatabaseConnectError {
     #[error(
         "TLS: {0}; check ca_file, the host in url, and whether the server's certificate has expired. A database on this host may have tls = false"
     )]
@@ -63,7 +107,7 @@ pub(crate) enum DatabaseConnectError {
 
 /// Why a lookup failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DatabaseFetchError {
+pub enum DatabaseFetchError {
     #[error("{server}: {cause}")]
     Unreachable {
         server: String,

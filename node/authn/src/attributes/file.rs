@@ -29,6 +29,27 @@ pub struct AttributeFile {
     content: ArcSwap<AttributeFileContent>,
 }
 
+/// Why an attribute file cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum AttributeFileError {
+    #[error("{0}: cannot be read: {1}")]
+    Unreadable(PathBuf, std::io::Error),
+    #[error("{0}: {1}")]
+    Malformed(PathBuf, AttributeSyntaxError),
+}
+
+/// A syntax error in an attribute file.
+#[derive(Debug, thiserror::Error)]
+pub enum AttributeSyntaxError {
+    #[error("{0}; users are written as {{ \"ada\": {{ \"mail\": [\"a@example.edu\"] }} }}")]
+    Json(serde_json::Error),
+    #[error("line {line}: {}", cause.message())]
+    Toml {
+        line: usize,
+        cause: Box<toml::de::Error>,
+    },
+}
+
 #[derive(Debug, Default)]
 struct AttributeFileContent {
     by_name: HashMap<String, AttributeLookup>,
@@ -42,7 +63,7 @@ impl AttributeFile {
     /// # Errors
     ///
     /// Fails if the file is unreadable or malformed.
-    pub fn open(path: PathBuf) -> Result<Self, String> {
+    pub fn open(path: PathBuf) -> Result<Self, AttributeFileError> {
         Ok(Self {
             content: ArcSwap::from_pointee(load(&path)?),
             path,
@@ -59,7 +80,7 @@ impl AttributeFile {
     /// # Errors
     ///
     /// Fails if the file is unreadable or malformed.
-    pub fn reload(&self) -> Result<(), String> {
+    pub fn reload(&self) -> Result<(), AttributeFileError> {
         self.content.store(load(&self.path)?.into());
         Ok(())
     }
@@ -86,16 +107,16 @@ impl AttributeFile {
     }
 }
 
-fn load(path: &Path) -> Result<AttributeFileContent, String> {
+fn load(path: &Path) -> Result<AttributeFileContent, AttributeFileError> {
     let text = read_up_to(path, MAX_FILE_BYTES);
-    let text = text.map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
+    let text = text.map_err(|error| AttributeFileError::Unreadable(path.to_owned(), error))?;
     let is_json = path
         .extension()
         .is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
-    parse(&text, is_json).map_err(|message| format!("{}: {message}", path.display()))
+    parse(&text, is_json).map_err(|error| AttributeFileError::Malformed(path.to_owned(), error))
 }
 
-fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, String> {
+fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, AttributeSyntaxError> {
     let line_of = |offset: usize| text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
     let mut content = AttributeFileContent::default();
     let mut add = |name: &str, offset: usize, value: Option<Value>| {
@@ -113,11 +134,7 @@ fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, String> {
         let users = reader
             .deserialize_map(MembersVisitor)
             .and_then(|users| reader.end().map(|()| users));
-        let users = users.map_err(|error| {
-            format!(
-                "{error}; users are written as {{ \"ada\": {{ \"mail\": [\"a@example.edu\"] }} }}"
-            )
-        })?;
+        let users = users.map_err(AttributeSyntaxError::Json)?;
         for (name, raw) in users {
             let offset = raw
                 .get()
@@ -130,7 +147,8 @@ fn parse(text: &str, is_json: bool) -> Result<AttributeFileContent, String> {
         let users: BTreeMap<Spanned<String>, toml::Value> =
             toml::from_str(text).map_err(|error| {
                 let line = line_of(error.span().map_or(0, |span| span.start));
-                format!("line {line}: {}", error.message())
+                let cause = Box::new(error);
+                AttributeSyntaxError::Toml { line, cause }
             })?;
         for (name, value) in users {
             add(
@@ -285,7 +303,7 @@ mod tests {
             ("{\"ada\": ", "EOF"),
             ("{}{}", "trailing"),
         ] {
-            let error = parse(text, false).unwrap_err();
+            let error = parse(text, false).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -25,7 +25,6 @@ use prometheus::{IntCounterVec, Opts};
 use super::ldap::{LdapAuthenticator, parse_mappings};
 use super::reloadable::intern;
 use super::{Authenticator as _, ReloadableList};
-use crate::ldap::AttributeLookupError;
 use castor_config::{self as config, AttributeMergeStrategy};
 use castor_user::Account;
 pub use castor_user::attributes::{Attributes, normalize};
@@ -33,8 +32,9 @@ use castor_util::boxed;
 use castor_util::clock;
 use columns::ColumnSelection;
 use database::{AttributeLookup, SqlSource};
-pub use errors::DatabaseConfigError;
-pub use file::AttributeFile;
+use errors::BackendOpenError;
+pub use errors::{AttributeSourceError, AttributeSourceOpenError, DatabaseConfigError};
+pub use file::{AttributeFile, AttributeFileError};
 
 /// The limit per source.
 const MAX_CACHE_BYTES: u64 = 64 << 20;
@@ -97,13 +97,16 @@ impl AttributeResolver {
     /// # Errors
     ///
     /// The message names the invalid setting and a remedy.
-    pub fn open(settings: &config::AttributeSource) -> Result<Self, String> {
-        let with_context =
-            |message: String| format!("authn.attributes ({}): {message}", settings.name);
+    pub fn open(settings: &config::AttributeSource) -> Result<Self, AttributeSourceOpenError> {
+        Self::from_settings(settings).map_err(|cause| AttributeSourceOpenError {
+            name: settings.name.clone(),
+            cause: Box::new(cause),
+        })
+    }
+
+    fn from_settings(settings: &config::AttributeSource) -> Result<Self, BackendOpenError> {
         let backend = match (&settings.file, &settings.ldap) {
-            (Some(path), _) => AttributeBackend::File(Arc::new(
-                AttributeFile::open(path.clone()).map_err(with_context)?,
-            )),
+            (Some(path), _) => AttributeBackend::File(Arc::new(AttributeFile::open(path.clone())?)),
             (None, Some(directory)) => {
                 let name = settings.name.clone();
                 let mut directory = config::DirectoryConfig {
@@ -112,8 +115,7 @@ impl AttributeResolver {
                 };
                 // The attributes can be listed in either section.
                 directory.attributes.extend(settings.attributes.clone());
-                let directory = LdapAuthenticator::open(&directory);
-                AttributeBackend::Ldap(Box::new(directory.map_err(with_context)?))
+                AttributeBackend::Ldap(Box::new(LdapAuthenticator::open(&directory)?))
             }
             (None, None) => {
                 let columns = if settings.attributes.is_empty() {
@@ -122,9 +124,7 @@ impl AttributeResolver {
                     let listed = parse_mappings(&settings.attributes).into_iter();
                     ColumnSelection::Named(listed.map(|(column, _)| column).collect())
                 };
-                let database =
-                    SqlSource::open(&settings.database().map_err(with_context)?, columns);
-                let database = database.map_err(|error| with_context(error.to_string()))?;
+                let database = SqlSource::open(&settings.database()?, columns)?;
                 let pairs = settings
                     .name_column
                     .clone()
@@ -153,9 +153,7 @@ impl AttributeResolver {
         let ttl = match &backend {
             // A file is in memory already and needs no cache.
             AttributeBackend::File(_) => Duration::ZERO,
-            AttributeBackend::Database(_) | AttributeBackend::Ldap(_) => {
-                settings.cache_ttl().map_err(with_context)?
-            }
+            AttributeBackend::Database(_) | AttributeBackend::Ldap(_) => settings.cache_ttl()?,
         };
         Ok(Self {
             name: intern(&settings.name),
@@ -210,7 +208,7 @@ impl AttributeResolver {
     /// # Errors
     ///
     /// Fails if the source is unavailable or its response is invalid. The message is for the log.
-    async fn look_up(&self, user: &Account) -> Result<Arc<AttributeLookup>, String> {
+    async fn look_up(&self, user: &Account) -> Result<Arc<AttributeLookup>, AttributeSourceError> {
         let key = match &self.backend {
             AttributeBackend::Database(database) => match database.params_for_user(user) {
                 Some(values) => values,
@@ -230,31 +228,29 @@ impl AttributeResolver {
                         if error.is_outage() {
                             self.record_outage();
                         }
-                        error.to_string()
+                        AttributeSourceError::Database(Arc::new(error))
                     })?
                 }
                 AttributeBackend::File(file) => file.get(user.name.as_str()),
                 AttributeBackend::Ldap(directory) => {
                     let lookup = directory.look_up_attributes(user.name.as_str()).await;
-                    match lookup {
-                        Ok(attributes) => complete(attributes),
-                        Err(AttributeLookupError::Entry(cause)) => return Err(cause),
-                        Err(AttributeLookupError::Outage(cause)) => {
+                    lookup.map(complete).map_err(|error| {
+                        if error.is_outage() {
                             self.record_outage();
-                            return Err(cause);
                         }
-                    }
+                        AttributeSourceError::Directory(Arc::new(error))
+                    })?
                 }
             };
             result.attributes = normalize(self.apply_mappings(result.attributes));
-            Ok::<_, String>(Arc::new(result))
+            Ok::<_, AttributeSourceError>(Arc::new(result))
         };
         match self.cache.policy().max_capacity() {
             Some(0) => fetch.await,
             // Concurrent logins of one user share one query.
             _ => {
                 let cached = self.cache.try_get_with(key.clone(), fetch).await;
-                cached.map_err(|error: Arc<String>| error.to_string())
+                cached.map_err(Arc::unwrap_or_clone)
             }
         }
     }
@@ -265,12 +261,15 @@ impl AttributeResolver {
     ///
     /// Fails if the lookup does.
     #[boxed]
-    pub async fn add_to(&self, user: &mut Account) -> Result<AddedAttributes, String> {
+    pub async fn add_to(
+        &self,
+        user: &mut Account,
+    ) -> Result<AddedAttributes, AttributeSourceError> {
         let failed_at = *self.failed_at();
         if self.is_optional
             && failed_at.is_some_and(|failed_at| failed_at.elapsed() < OUTAGE_BACKOFF)
         {
-            return Err("skipped because it failed a moment ago".to_owned());
+            return Err(AttributeSourceError::RecentOutage);
         }
         let result = self.look_up(user).await?;
         *self.failed_at() = None;
@@ -409,7 +408,7 @@ impl AttributeResolvers {
                     // [Attributes](../operating/users.md#troubleshooting-attribute-sources)
                     tracing::warn!(
                         source = source.name,
-                        error,
+                        error = error.to_string(),
                         "a user signs in without the attributes of this source"
                     );
                     incomplete.push(source.describe_incomplete(false));
@@ -418,7 +417,7 @@ impl AttributeResolvers {
                     // Log reference: logins/attribute-source
                     tracing::error!(
                         source = source.name,
-                        error,
+                        error = error.to_string(),
                         "a source of attributes failed, so users cannot sign in; with optional = true they can"
                     );
                     return None;

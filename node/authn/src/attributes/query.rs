@@ -2,6 +2,7 @@
 //!
 //! Each placeholder becomes a bound parameter, so a user name is never interpreted as SQL.
 
+use super::errors::QueryTemplateError;
 use castor_user::Account;
 
 /// The SQL text and the source of each parameter.
@@ -27,7 +28,7 @@ impl QueryTemplate {
     ///
     /// Fails if a placeholder is quoted, or if there is none, which would give every user the same
     /// result.
-    pub(super) fn parse(text: &str, dialect: SqlDialect) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, dialect: SqlDialect) -> Result<Self, QueryTemplateError> {
         let mut sql = String::with_capacity(text.len());
         let mut parameters: Vec<String> = Vec::new();
         let mut rest = text.trim();
@@ -52,16 +53,13 @@ impl QueryTemplate {
             if quoted.is_some()
                 && let Some(name) = names.find_map(parse_placeholder)
             {
-                return Err(format!(
-                    "{{{name}}} is in quotes: remove them, because it is passed as a bound \
-                     parameter"
-                ));
+                return Err(QueryTemplateError::QuotedPlaceholder(name.to_owned()));
             }
             sql.push_str(part);
             rest = after;
         }
         if parameters.is_empty() {
-            return Err("has no {user}: it would return the same rows for every user".to_owned());
+            return Err(QueryTemplateError::NoPlaceholder);
         }
         Ok(Self { sql, parameters })
     }
@@ -230,7 +228,7 @@ mod tests {
     use super::*;
     use castor_user::UserName;
 
-    fn parse(text: &str) -> Result<QueryTemplate, String> {
+    fn parse(text: &str) -> Result<QueryTemplate, QueryTemplateError> {
         QueryTemplate::parse(text, SqlDialect::Postgres)
     }
 
@@ -307,7 +305,7 @@ mod tests {
             ("SELECT 1 WHERE a = \"{user}\"", "is in quotes"),
             ("SELECT 1 WHERE a LIKE '%{user}%'", "is in quotes"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -57,10 +57,20 @@ pub const REMOVAL_GRACE_PERIOD: Duration = Duration::from_secs(30);
 pub const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 const MAX_ID_BYTES: usize = 200;
 
-/// An error in a users file. The message names the file and the line.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct UsersFileError(pub String);
+/// Why a users file was not loaded, or only in part.
+#[derive(Debug, thiserror::Error)]
+pub enum UsersFileError {
+    #[error("{0}: cannot read the users file: {1}")]
+    Unreadable(PathBuf, std::io::Error),
+    #[error("{0}: {1}")]
+    Encoding(PathBuf, TextDecodeError),
+    #[error("{0}: {1}")]
+    Malformed(PathBuf, UserEntryError),
+    #[error("{0}; the previous content stays in use")]
+    NotReloaded(Box<Self>),
+    #[error("{report}")]
+    SkippedEntries { report: String },
+}
 
 #[derive(Clone, Debug)]
 struct FileUser {
@@ -106,10 +116,10 @@ impl UsersFile {
     /// # Errors
     ///
     /// Returns the first error with its line number. It never contains a password hash.
-    pub fn parse(text: &str, rng: &Rng) -> Result<Self, UsersFileError> {
-        let users = parse(text, None, rng).map_err(|error| UsersFileError(error.to_string()))?;
+    pub fn parse(text: &str, rng: &Rng) -> Result<Self, UserEntryError> {
+        let users = parse(text, None, rng)?;
         match users.errors.first() {
-            Some(error) => Err(UsersFileError(error.to_string())),
+            Some(error) => Err(error.clone()),
             None => Ok(users),
         }
     }
@@ -300,13 +310,11 @@ impl FileAuthenticator {
     /// the previous content stays in use.
     pub fn reload(&self) -> Result<usize, UsersFileError> {
         let users = load(&self.path, Some(&self.users.load_full()), &self.rng);
-        let with_note =
-            |error| UsersFileError(format!("{error}; the previous content stays in use"));
-        let users = Arc::new(users.map_err(with_note)?);
+        let users = Arc::new(users.map_err(|error| UsersFileError::NotReloaded(Box::new(error)))?);
         self.users.store(Arc::clone(&users));
         self.removals.update(&users);
         match self.problems() {
-            Some(message) => Err(UsersFileError(message)),
+            Some(report) => Err(UsersFileError::SkippedEntries { report }),
             None => Ok(users.by_name.len()),
         }
     }
@@ -498,17 +506,16 @@ impl Authenticator for FileAuthenticator {
 }
 
 fn load(path: &Path, previous: Option<&UsersFile>, rng: &Rng) -> Result<UsersFile, UsersFileError> {
-    let with_path = |message: String| UsersFileError(format!("{}: {message}", path.display()));
     let bytes = files::read_whole(path, MAX_FILE_BYTES);
-    let bytes = bytes.map_err(|error| with_path(format!("cannot read the users file: {error}")))?;
+    let bytes = bytes.map_err(|error| UsersFileError::Unreadable(path.to_owned(), error))?;
     warn_if_world_accessible(path);
     let text = match text::decode(&bytes) {
         // Decode lossily, so that only the entries with non-UTF-8 characters are invalid.
         Err(TextDecodeError::NotUtf8 { .. }) => String::from_utf8_lossy(&bytes).into_owned(),
-        other => other.map_err(|error| with_path(error.to_string()))?,
+        other => other.map_err(|error| UsersFileError::Encoding(path.to_owned(), error))?,
     };
     drop(bytes);
-    parse(&text, previous, rng).map_err(|error| with_path(error.to_string()))
+    parse(&text, previous, rng).map_err(|error| UsersFileError::Malformed(path.to_owned(), error))
 }
 
 fn warn_if_world_accessible(path: &Path) {

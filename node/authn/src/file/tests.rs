@@ -224,7 +224,7 @@ async fn invalid_entry_is_reported_and_does_not_affect_others() {
         HandlerOutcome::Accepted(..)
     ));
     std::fs::write(users.path(), "").unwrap();
-    assert_eq!(users.reload(), Ok(0));
+    assert_eq!(users.reload().unwrap(), 0);
     assert!(matches!(
         authenticate(&users, "mlee7", "good").await,
         HandlerOutcome::Rejected(_)
@@ -266,9 +266,9 @@ fn errors_include_line_number() {
         ),
     ] {
         let error = UsersFile::parse(&users_toml(&extra), &Rng::seeded(1)).unwrap_err();
-        assert!(error.0.contains(expected), "{extra}: {error}");
+        assert!(error.to_string().contains(expected), "{extra}: {error}");
         assert!(
-            !error.0.contains("argon2id$"),
+            !error.to_string().contains("argon2id$"),
             "no hash in a message: {error}"
         );
     }

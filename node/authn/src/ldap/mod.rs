@@ -3,6 +3,7 @@
 //! A login takes one search and one bind, plus a second search if groups are configured. A
 //! connection failure is not the user's fault, so it does not count toward rate limits.
 
+mod errors;
 mod settings;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,11 +27,13 @@ use super::{
     AccountDetails, AccountTrace, Authenticator, AuthnRejection, BoxFuture, HandlerOutcome,
     PasswordChangeOutcome, PasswordCredential,
 };
-use castor_config as config;
+use castor_config::{self as config, SourceConfigError};
 use castor_user::attributes::{Attributes, normalize};
 use castor_user::name::to_nfc;
 use castor_user::{Account, AccountId, UserKey, UserName};
 use castor_util::boxed;
+use errors::DirectorySettingError;
+pub use errors::{AttributeLookupError, DirectoryError, DirectoryOpenError, PasswordFileError};
 pub(super) use settings::read_password_file;
 use settings::{group_search, id_attributes, search_account, tls_config, user_search};
 
@@ -81,30 +84,31 @@ impl LdapAuthenticator {
     /// # Errors
     ///
     /// The message names the invalid setting and a remedy.
-    pub fn open(settings: &config::DirectoryConfig) -> Result<Self, String> {
-        let invalid = |key: &str, message: String| {
-            format!("authn.ldap ({}): {key}: {message}", settings.name)
-        };
+    pub fn open(settings: &config::DirectoryConfig) -> Result<Self, DirectoryOpenError> {
+        Self::from_settings(settings).map_err(|cause| DirectoryOpenError {
+            name: settings.name.clone(),
+            cause: Box::new(cause),
+        })
+    }
+
+    fn from_settings(settings: &config::DirectoryConfig) -> Result<Self, DirectorySettingError> {
         let mappings = parse_mappings(&settings.attributes);
-        let account =
-            search_account(settings).map_err(|message| invalid("bind_password_file", message))?;
-        let template = |key, text: &str| {
-            filter::FilterTemplate::parse(text).map_err(|message| invalid(key, message))
-        };
+        let account = search_account(settings)?;
         let groups = settings.groups.as_ref().map(group_search).transpose();
-        let groups = groups.map_err(|message| invalid("groups.filter", message))?;
+        let groups = groups.map_err(SourceConfigError::GroupFilter)?;
         let direct_bind = settings.bind_as.as_deref().map(dn::BindNameTemplate::parse);
         let direct_bind = direct_bind
             .transpose()
-            .map_err(|message| invalid("bind_as", message))?;
+            .map_err(SourceConfigError::BindName)?;
         let timeout = settings
             .response_timeout()
-            .map_err(|message| invalid("answer_time", message))?;
+            .map_err(SourceConfigError::ResponseTimeout)?;
         let pool = PoolSettings {
             size: settings.connections,
             ..PoolSettings::default()
         };
-        let filter = template("filter", &settings.filter)?;
+        let filter =
+            filter::FilterTemplate::parse(&settings.filter).map_err(SourceConfigError::Filter)?;
         let named_by = filter.username_attributes().unwrap_or_default();
         let login_attributes = named_by.into_iter().map(str::to_owned).collect();
         let mut requested: Vec<String> = mappings
@@ -117,11 +121,8 @@ impl LdapAuthenticator {
         // Operational attributes are returned only when requested by name.
         requested.extend(id_attributes.iter().cloned());
         let directory = Directory::new(DirectorySettings {
-            servers: settings
-                .servers()
-                .map_err(|message| invalid("urls", message))?,
-            tls: tls_config(settings.ca_file.as_deref())
-                .map_err(|message| invalid("ca_file", message))?,
+            servers: settings.servers()?,
+            tls: tls_config(settings.ca_file.as_deref())?,
             limits: ConnectionLimits {
                 operation_timeout: timeout,
                 ..ConnectionLimits::default()
@@ -150,10 +151,10 @@ impl LdapAuthenticator {
             allows_password_change: settings.change_password,
             absent_after: settings
                 .deprovisioning_delay()
-                .map_err(|message| invalid("absent_after", message))?,
+                .map_err(SourceConfigError::DeprovisioningDelay)?,
             warn_before: settings
                 .expiry_warning_period()
-                .map_err(|message| invalid("warn_before", message))?,
+                .map_err(SourceConfigError::ExpiryWarningPeriod)?,
             has_checked_password: AtomicBool::new(false),
         })
     }
@@ -169,7 +170,7 @@ impl LdapAuthenticator {
     ///
     /// Fails if the directory is unavailable or returns no user.
     #[boxed]
-    pub async fn probe(&self) -> Result<(), String> {
+    pub async fn probe(&self) -> Result<(), DirectoryError> {
         let (name, attribute) = (self.name, &self.name_attribute);
         if !self.directory.can_search() {
             return Ok(());
@@ -180,10 +181,11 @@ impl LdapAuthenticator {
             .await
         {
             Ok(entries) if !entries.is_empty() => Ok(()),
-            Ok(_) => Err(format!(
-                "authn.ldap: the directory {name} returns no entry with {attribute} under its base"
-            )),
-            Err(error) => Err(self.format_error(&error)),
+            Ok(_) => Err(DirectoryError::NoUsers {
+                name,
+                attribute: attribute.clone(),
+            }),
+            Err(cause) => Err(DirectoryError::Unavailable { name, cause }),
         }
     }
 
@@ -199,8 +201,9 @@ impl LdapAuthenticator {
         since_rejection.is_none_or(|since| since >= BIND_FAILURE_BACKOFF)
     }
 
-    fn format_error(&self, error: &castor_ldap::LdapError) -> String {
-        format!("authn.ldap: the directory {}: {error}", self.name)
+    fn unavailable(&self, cause: castor_ldap::LdapError) -> HandlerOutcome {
+        let name = self.name;
+        HandlerOutcome::Unavailable(DirectoryError::Unavailable { name, cause }.to_string())
     }
 
     /// Returns the time within which the sessions of a disabled or removed user end.
@@ -380,13 +383,8 @@ impl LdapAuthenticator {
             }
             Ok(UserLookup::Found(user)) => Ok(self.map_attributes(&user)),
             Ok(UserLookup::NotFound) => Ok(Attributes::new()),
-            Ok(UserLookup::Ambiguous) => Err(AttributeLookupError::Entry(
-                "several entries match one user name: narrow base or filter".to_owned(),
-            )),
-            Err(error @ castor_ldap::LdapError::IncompleteAttribute { .. }) => {
-                Err(AttributeLookupError::Entry(error.to_string()))
-            }
-            Err(error) => Err(AttributeLookupError::Outage(error.to_string())),
+            Ok(UserLookup::Ambiguous) => Err(AttributeLookupError::Ambiguous),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -451,15 +449,6 @@ impl LdapAuthenticator {
     }
 }
 
-/// Why a directory returned no attributes. The text is for the log.
-#[derive(Debug)]
-pub enum AttributeLookupError {
-    /// The problem affects only this user.
-    Entry(String),
-    /// The directory is unavailable.
-    Outage(String),
-}
-
 impl Authenticator for LdapAuthenticator {
     fn name(&self) -> &'static str {
         self.name
@@ -507,7 +496,7 @@ impl Authenticator for LdapAuthenticator {
                     // Log reference: logins/directory | A directory does not respond | See
                     // [Directory](../operating/directory.md#troubleshooting)
                     tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
-                    HandlerOutcome::Unavailable(self.format_error(&error))
+                    self.unavailable(error)
                 }
             }
         })
@@ -641,7 +630,7 @@ impl Authenticator for LdapAuthenticator {
                 }
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a user could not be looked up");
-                    return HandlerOutcome::Unavailable(self.format_error(&error));
+                    return self.unavailable(error);
                 }
             };
             let now = castor_util::clock::Clock::system().timestamp();

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use castor_ldap::{GroupSearch, Scope, SearchAccount, UserSearch, filter};
-use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
 
+use super::errors::{DirectorySettingError, PasswordFileError};
 use castor_config as config;
-use castor_config::pem;
 use castor_config::source::read_bounded;
+use castor_outbound::tls;
 use castor_user::name::to_skeleton;
 
 /// The attributes with a permanent account id in Active Directory, FreeIPA, 389 Directory Server,
@@ -49,7 +49,7 @@ pub(super) fn user_search(
 
 pub(super) fn search_account(
     settings: &config::DirectoryConfig,
-) -> Result<Option<SearchAccount>, String> {
+) -> Result<Option<SearchAccount>, PasswordFileError> {
     let (Some(dn), Some(path)) = (&settings.bind_dn, &settings.bind_password_file) else {
         return Ok(None);
     };
@@ -57,7 +57,9 @@ pub(super) fn search_account(
     Ok(Some(SearchAccount { dn, password }))
 }
 
-pub(super) fn group_search(settings: &config::GroupSearchConfig) -> Result<GroupSearch, String> {
+pub(super) fn group_search(
+    settings: &config::GroupSearchConfig,
+) -> Result<GroupSearch, filter::FilterError> {
     Ok(GroupSearch {
         base: settings.base.clone(),
         filter: filter::FilterTemplate::parse(&settings.filter)?,
@@ -67,53 +69,30 @@ pub(super) fn group_search(settings: &config::GroupSearchConfig) -> Result<Group
     })
 }
 
-pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, String> {
-    let describe_error = |error: std::io::Error| {
-        let file = path.display();
-        match error.kind() {
-            std::io::ErrorKind::NotFound => format!(
-                "{file}: is missing: write the password into it, such as with `install -D -m 600 \
-                 /dev/stdin {file}`, and make it readable by the user that runs Castor"
-            ),
-            _ => format!(
-                "{file}: cannot be read: {error}; make it readable by the user that runs Castor"
-            ),
-        }
-    };
-    let text = Zeroizing::new(read_bounded(path).map_err(describe_error)?);
+pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, PasswordFileError> {
+    let text = read_bounded(path).map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => PasswordFileError::Missing(path.to_owned()),
+        _ => PasswordFileError::Unreadable(path.to_owned(), error),
+    })?;
+    let text = Zeroizing::new(text);
     let password = text.trim_end_matches(['\n', '\r']);
     if password.is_empty() {
-        return Err(format!(
-            "{}: is empty: write the password into it",
-            path.display()
-        ));
+        return Err(PasswordFileError::Empty(path.to_owned()));
     }
     Ok(Zeroizing::new(password.to_owned()))
 }
 
-pub(super) fn tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
+pub(super) fn tls_config(
+    ca_file: Option<&Path>,
+) -> Result<Arc<ClientConfig>, DirectorySettingError> {
     let mut roots = RootCertStore::empty();
     match ca_file {
-        Some(path) => {
-            let with_path = |message: String| format!("{}: {message}", path.display());
-            let certificates =
-                pem::read_certificates(path).map_err(|error| with_path(error.to_string()))?;
-            for (number, certificate) in (1..).zip(certificates) {
-                roots.add(certificate).map_err(|error| {
-                    with_path(format!(
-                        "certificate number {number} cannot be used: {error}; replace or remove it"
-                    ))
-                })?;
-            }
-        }
+        Some(path) => tls::add_ca_file(&mut roots, path)?,
         None => {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
     }
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
+    let config = tls::client_builder()?
         .with_root_certificates(roots)
         .with_no_client_auth();
     Ok(Arc::new(config))
@@ -125,7 +104,9 @@ mod tests {
 
     #[test]
     fn missing_password_file_error_suggests_command() {
-        let message = read_password_file(Path::new("/nowhere/ldap-password")).unwrap_err();
+        let message = read_password_file(Path::new("/nowhere/ldap-password"))
+            .unwrap_err()
+            .to_string();
         let command = "`install -D -m 600 /dev/stdin /nowhere/ldap-password`";
         assert!(
             message.contains("is missing") && message.contains(command),

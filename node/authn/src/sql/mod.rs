@@ -140,7 +140,7 @@ impl SqlAuthenticator {
             name: settings.name.clone(),
             cause,
         };
-        let duration_error = |message| config_error(DatabaseConfigError::InvalidDuration(message));
+        let duration_error = |error| config_error(DatabaseConfigError::InvalidDuration(error));
         let database = SqlSource::open(
             &settings.database().map_err(duration_error)?,
             list_columns(settings),

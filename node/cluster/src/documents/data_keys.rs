@@ -70,7 +70,7 @@ impl Documents {
                     self.0
                         .vault
                         .seal(&change.id, &plain, self.0.handle.wall_now(), &self.0.rng);
-                change.content = Some(sealed.map_err(DocumentChangeError::Rejected)?);
+                change.content = Some(sealed.map_err(DocumentChangeError::rejected)?);
             }
         }
         Ok(changes)

@@ -106,7 +106,8 @@ impl Documents {
     pub(super) async fn handle_query(&self, from: NodeName, query: DocumentQuery) -> DocumentReply {
         match query {
             DocumentQuery::Validate(changes) => {
-                DocumentReply::Validated(self.validate_locally(&changes).await)
+                let result = self.validate_locally(&changes).await;
+                DocumentReply::Validated(result.map_err(|error| error.to_string()))
             }
             DocumentQuery::Store(texts) => {
                 let why = match self.store_received(&texts).await {

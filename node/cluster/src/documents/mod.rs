@@ -41,6 +41,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::peer_query::PeerQueries;
 use castor_api::documents::DocumentVersionInfo;
+use castor_util::BoxError;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
 use exchange::{DocumentQuery, DocumentReply, TOPIC, batches};
@@ -163,6 +164,25 @@ pub enum DocumentChangeError {
     Disk(#[from] DiskError),
 }
 
+impl DocumentChangeError {
+    fn rejected(cause: impl std::error::Error) -> Self {
+        Self::Rejected(cause.to_string())
+    }
+}
+
+/// Why this node rejects changes.
+#[derive(Debug, thiserror::Error)]
+enum ValidationError {
+    #[error("{0}: {1}")]
+    Undecryptable(DocumentId, SealedValueError),
+    #[error("this release does not know documents of the kind {0:?}")]
+    UnknownKind(String),
+    #[error(transparent)]
+    Invalid(BoxError),
+    #[error(transparent)]
+    Aborted(#[from] tokio::task::JoinError),
+}
+
 fn list_with_verb(nodes: &[NodeName]) -> String {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     format!(
@@ -179,7 +199,7 @@ fn pronoun(nodes: &[NodeName]) -> &'static str {
 /// Validates the changes to one kind of document on this node. Returns warnings, or the reason for
 /// rejecting them.
 pub type ChangeValidator =
-    Arc<dyn Fn(&[DocumentChange]) -> Result<Vec<String>, String> + Send + Sync>;
+    Arc<dyn Fn(&[DocumentChange]) -> Result<Vec<String>, BoxError> + Send + Sync>;
 
 /// The documents on this node's disk, before replication starts.
 pub struct LocalDocuments {
@@ -448,7 +468,7 @@ impl Documents {
         let mut notes = self
             .validate_locally(changes)
             .await
-            .map_err(DocumentChangeError::Rejected)?;
+            .map_err(DocumentChangeError::rejected)?;
         notes.extend(self.validate_on_peers(changes).await?);
         Ok(notes)
     }
@@ -499,14 +519,17 @@ impl Documents {
     }
 
     /// Validates on a blocking thread, because thousands of definitions take a while.
-    async fn validate_locally(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
+    async fn validate_locally(
+        &self,
+        changes: &[DocumentChange],
+    ) -> Result<Vec<String>, ValidationError> {
         let (this, changes) = (self.clone(), changes.to_vec());
         let task = tokio::task::spawn_blocking(move || this.run_validators(&changes));
-        task.await.unwrap_or_else(|error| Err(error.to_string()))
+        task.await?
     }
 
     /// Unseals the changes, and passes them to the validator for their kind.
-    fn run_validators(&self, changes: &[DocumentChange]) -> Result<Vec<String>, String> {
+    fn run_validators(&self, changes: &[DocumentChange]) -> Result<Vec<String>, ValidationError> {
         let mut notes = Vec::new();
         let validators = self
             .0
@@ -518,7 +541,8 @@ impl Documents {
             let content = change.content.as_deref();
             let plain = content.map(|content| self.unseal(&change.id, content));
             let plain = plain.transpose();
-            let mut plain = plain.map_err(|error| format!("{}: {error}", change.id))?;
+            let mut plain =
+                plain.map_err(|error| ValidationError::Undecryptable(change.id.clone(), error))?;
             let change = DocumentChange {
                 content: plain.as_mut().map(|plain| std::mem::take(&mut **plain)),
                 ..change.clone()
@@ -530,14 +554,12 @@ impl Documents {
         }
         for (kind, mut changes) in kinds {
             let validator = validators.get(kind.as_str());
-            let validator = validator.ok_or_else(|| {
-                format!("this release does not know documents of the kind {kind:?}")
-            })?;
+            let validator = validator.ok_or_else(|| ValidationError::UnknownKind(kind.clone()))?;
             let result = validator(&changes);
             for change in &mut changes {
                 change.content.zeroize();
             }
-            notes.extend(result?);
+            notes.extend(result.map_err(ValidationError::Invalid)?);
         }
         Ok(notes)
     }

@@ -58,12 +58,20 @@ pub struct ImportedNameId {
     pub revoked: Vec<String>,
 }
 
+/// A field of an imported id cannot be stored.
+#[derive(Debug, thiserror::Error)]
+#[error("{label} must have 1 to {max_len} bytes, without control characters")]
+pub struct InvalidNameId {
+    label: &'static str,
+    max_len: usize,
+}
+
 impl ImportedNameId {
     /// Checks that the entry can be stored.
     ///
     /// # Errors
     /// Fails if a value is empty, too long or has control characters.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), InvalidNameId> {
         let fits = |text: &str, max_len: usize| {
             (1..=max_len).contains(&text.len()) && !text.contains(char::is_control)
         };
@@ -76,9 +84,7 @@ impl ImportedNameId {
         .chain(names.map(|name| ("the persistent id", name, MAX_NAME_BYTES)))
         {
             if !fits(text, max_len) {
-                return Err(format!(
-                    "{label} must have 1 to {max_len} bytes, without control characters"
-                ));
+                return Err(InvalidNameId { label, max_len });
             }
         }
         Ok(())
@@ -119,8 +125,8 @@ impl Documents {
             let versions = this.versions().read();
             plan_import(&versions, entries, action, &this.0.rng)
         });
-        let plan = task.await.unwrap_or_else(|error| Err(error.to_string()));
-        let plan = plan.map_err(DocumentChangeError::Rejected)?;
+        let plan = task.await.map_err(DocumentChangeError::rejected)?;
+        let plan = plan.map_err(DocumentChangeError::rejected)?;
         if !dry_run {
             self.commit(plan.changes, author).await?;
         }
@@ -139,12 +145,12 @@ pub fn shard_id(user: &str) -> DocumentId {
 ///
 /// # Errors
 /// Fails if it cannot be parsed.
-pub fn validate_shard(content: &str) -> Result<(), String> {
+pub fn validate_shard(content: &str) -> Result<(), serde_json::Error> {
     parse(content).map(drop)
 }
 
-fn parse(content: &str) -> Result<NameIdShard, String> {
-    serde_json::from_str(content).map_err(|error| error.to_string())
+fn parse(content: &str) -> Result<NameIdShard, serde_json::Error> {
+    serde_json::from_str(content)
 }
 
 /// Returns a user's document, so that the caller can release the lock before parsing it.
@@ -180,17 +186,35 @@ fn read_stored(document: &DocumentVersion, entity_id: &str, key: &str) -> Option
     users.remove(key)
 }
 
+/// Why an import is rejected.
+#[derive(Debug, thiserror::Error)]
+enum NameIdImportError {
+    #[error("{user} at {entity_id}: {cause}")]
+    Entry {
+        user: String,
+        entity_id: String,
+        cause: InvalidNameId,
+    },
+    #[error(transparent)]
+    Shard(#[from] serde_json::Error),
+}
+
 /// Computes the document changes for an import or removal. Fails on the first invalid entry.
 fn plan_import(
     versions: &VersionSet,
     entries: Vec<ImportedNameId>,
     action: NameIdAction,
     rng: &Rng,
-) -> Result<NameIdImportPlan, String> {
+) -> Result<NameIdImportPlan, NameIdImportError> {
     let mut by_document: BTreeMap<DocumentId, Vec<ImportedNameId>> = BTreeMap::new();
     for entry in entries {
-        let describe = |reason| format!("{} at {}: {reason}", entry.user, entry.entity_id);
-        entry.validate().map_err(describe)?;
+        if let Err(cause) = entry.validate() {
+            return Err(NameIdImportError::Entry {
+                user: entry.user,
+                entity_id: entry.entity_id,
+                cause,
+            });
+        }
         by_document
             .entry(shard_id(&entry.user))
             .or_default()
@@ -371,7 +395,7 @@ mod tests {
                 NameIdAction::Import,
                 &Rng::system(),
             );
-            assert!(result.unwrap_err().contains("must have 1 to"));
+            assert!(result.unwrap_err().to_string().contains("must have 1 to"));
         }
     }
 }

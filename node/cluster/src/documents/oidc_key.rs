@@ -4,7 +4,7 @@ use castor_signing::PrivateKey;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-use super::saml_key::SamlKeyState;
+use super::saml_key::{SamlKeyState, StoredKeyError};
 
 /// An OIDC signing key, as stored in a document.
 #[derive(Serialize, Deserialize)]
@@ -36,9 +36,9 @@ impl StoredOidcKey {
     ///
     /// # Errors
     /// Fails unless it contains a usable signing key.
-    pub fn parse(text: &str) -> Result<(Self, PrivateKey), String> {
-        let stored: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let key = PrivateKey::from_pem(&stored.private_key).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str) -> Result<(Self, PrivateKey), StoredKeyError> {
+        let stored: Self = serde_json::from_str(text)?;
+        let key = PrivateKey::from_pem(&stored.private_key)?;
         Ok((stored, key))
     }
 

@@ -133,7 +133,7 @@ impl Documents {
         let validation = self.validate_locally(&changes).await;
         preview
             .notes
-            .extend(validation.map_err(DocumentChangeError::Rejected)?);
+            .extend(validation.map_err(DocumentChangeError::rejected)?);
         Ok(preview)
     }
 

@@ -2,6 +2,7 @@
 
 pub use castor_api::saml::SamlKeyState;
 use castor_saml::keys::{SamlCredential, SamlKeyError};
+use castor_signing::PrivateKeyError;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
@@ -15,6 +16,17 @@ pub struct StoredSamlKey {
     pub certificate: String,
     /// The private key in PEM format.
     pub private_key: String,
+}
+
+/// Why a document contains no usable signing key.
+#[derive(Debug, thiserror::Error)]
+pub enum StoredKeyError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Credential(#[from] SamlKeyError),
+    #[error(transparent)]
+    PrivateKey(#[from] PrivateKeyError),
 }
 
 impl Drop for StoredSamlKey {
@@ -35,9 +47,9 @@ impl StoredSamlKey {
     ///
     /// # Errors
     /// Fails unless it contains a usable signing key.
-    pub fn parse(text: &str) -> Result<(Self, SamlCredential), String> {
-        let stored: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let credential = stored.credential().map_err(|error| error.to_string())?;
+    pub fn parse(text: &str) -> Result<(Self, SamlCredential), StoredKeyError> {
+        let stored: Self = serde_json::from_str(text)?;
+        let credential = stored.credential()?;
         Ok((stored, credential))
     }
 

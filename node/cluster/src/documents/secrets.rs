@@ -81,6 +81,15 @@ fn unwrap_key(ring: &KeyRing, version: &DocumentVersion) -> Option<ClusterKey> {
     (data_key_id(&key) == *version.id()).then_some(key)
 }
 
+/// Why a secret cannot be sealed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VaultError {
+    #[error("this node has no key for secrets")]
+    NoDataKey,
+    #[error(transparent)]
+    Seal(SealError),
+}
+
 /// The data keys that this node has unwrapped.
 #[derive(Default)]
 pub(super) struct DataKeyVault(RwLock<Option<Arc<KeyRing>>>);
@@ -139,8 +148,8 @@ impl DataKeyVault {
         plain: &str,
         now_ms: u64,
         rng: &Rng,
-    ) -> Result<String, String> {
-        let keys = self.keys().ok_or("this node has no key for secrets")?;
+    ) -> Result<String, VaultError> {
+        let keys = self.keys().ok_or(VaultError::NoDataKey)?;
         let is_pending = |entry: &&KeyEntry| {
             (now_ms + 1..=now_ms + 2 * ACTIVATION_DELAY_MS).contains(&entry.key().created())
         };
@@ -148,7 +157,7 @@ impl DataKeyVault {
             .iter()
             .find(|entry| !is_pending(entry))
             .and_then(|entry| build_ring(vec![clone_key(entry)]));
-        seal(active.as_ref().unwrap_or(&keys), id, plain, rng).map_err(|error| error.to_string())
+        seal(active.as_ref().unwrap_or(&keys), id, plain, rng).map_err(VaultError::Seal)
     }
 
     pub(super) fn open(

@@ -295,7 +295,7 @@ fn open_sql_and_rest(
         .map(|database| SqlAuthenticator::open(database, Arc::clone(&pool)));
     let rest = config.authn.rest.url.iter().map(|url| {
         let outbound = open_outbound(config).map_err(|error| error.to_string())?;
-        RestAuthenticator::new(url, outbound)
+        RestAuthenticator::new(url, outbound).map_err(|error| error.to_string())
     });
     Ok((
         collect_usable(databases, unusable),
@@ -360,7 +360,7 @@ async fn query_all(
                 Ok(count) => format!("has {count} attributes"),
                 Err(error) => {
                     report.required_source_failed |= !source.is_optional();
-                    error
+                    error.to_string()
                 }
             };
             report.sources.push((source.name(), outcome));

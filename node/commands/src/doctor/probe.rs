@@ -17,7 +17,7 @@ use http_body_util::Full;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::{DigitallySignedStruct, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::net::TcpStream;
 
@@ -160,9 +160,7 @@ async fn exchange(
         .to_owned();
     let stream = TcpStream::connect((server_name.as_str(), uri.port_u16().unwrap_or(443))).await?;
     let local = stream.local_addr()?.ip().to_canonical();
-    let provider = Arc::new(aws_lc_rs::default_provider());
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
+    let mut config = castor_outbound::tls::client_builder()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::clone(verifier) as _)
         .with_no_client_auth();

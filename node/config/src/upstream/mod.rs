@@ -8,6 +8,7 @@ mod protocols;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub use protocols::{
 pub const UPSTREAM_HANDLER: &str = UpstreamLogin::HANDLER;
 
 const MAX_UPSTREAMS: usize = 32;
-const CLOCK_SKEW_RANGE: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(300));
+const CLOCK_SKEW_RANGE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(300);
 const EMAIL_CLAIMS: [&str; 5] = [
     "email",
     "mail",
@@ -169,6 +170,19 @@ fn as_value<'de, D: Deserializer<'de>, T: SettingValue>(deserializer: D) -> Resu
     })
 }
 
+/// `user_pattern` does not compile.
+#[derive(Debug, thiserror::Error)]
+pub struct UserPatternError(regex::Error);
+
+impl std::fmt::Display for UserPatternError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let text = self.0.to_string();
+        let last = text.lines().last().unwrap_or_default();
+        let reason = last.trim_start_matches("error: ");
+        write!(f, "is not a valid regular expression: {reason}")
+    }
+}
+
 impl UpstreamConfig {
     /// Returns the protocol settings, or `None` unless there is exactly one protocol. Validation
     /// rules that out.
@@ -265,7 +279,7 @@ impl UpstreamConfig {
         };
         protocol.validate()?;
         parse_duration_in_range(&self.clock_skew, CLOCK_SKEW_RANGE)
-            .map_err(|message| ("clock_skew", message))?;
+            .map_err(|error| ("clock_skew", error.to_string()))?;
         let is_logo_url = |logo: &String| {
             (logo.starts_with("https://") || logo.starts_with('/') && !logo.starts_with("//"))
                 && logo.chars().all(|c| c.is_ascii_graphic() && c != ';')
@@ -305,7 +319,7 @@ impl UpstreamConfig {
         }
         let pattern = self
             .compile_user_pattern()
-            .map_err(|message| ("user_pattern", message))?;
+            .map_err(|error| ("user_pattern", error.to_string()))?;
         let groups = pattern.map_or(0, |pattern| pattern.captures_len() - 1);
         if groups > 1 {
             let message = "has several capture groups, but only one can be the user name: write the others \
@@ -366,21 +380,14 @@ impl UpstreamConfig {
     /// # Errors
     ///
     /// Fails if it is not a valid regular expression.
-    pub fn compile_user_pattern(&self) -> Result<Option<regex::Regex>, String> {
+    pub fn compile_user_pattern(&self) -> Result<Option<regex::Regex>, UserPatternError> {
         let compile = |source: &String| {
             // Compile it unanchored first, so that `a)|(b` cannot escape the anchors.
             regex::Regex::new(source)?;
             regex::Regex::new(&format!("^(?:{source})$"))
         };
         let compiled = self.user_pattern.as_ref().map(compile).transpose();
-        compiled.map_err(|error| {
-            let text = error.to_string();
-            let last = text.lines().last().unwrap_or_default();
-            format!(
-                "is not a valid regular expression: {}",
-                last.trim_start_matches("error: ")
-            )
-        })
+        compiled.map_err(UserPatternError)
     }
 
     /// Returns whether both IdPs could produce the same name for users without a local account.

@@ -7,6 +7,7 @@ use flate2::bufread::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, header};
 
 use crate::cache::{CacheValidators, MAX_VERBATIM_BYTES};
+use crate::errors::{FeedError, FetchError};
 use crate::feed::MetadataFeed;
 use castor_outbound::{
     CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
@@ -28,10 +29,10 @@ pub(super) async fn download(
     outbound: &OutboundClient,
     (feed, url): (&MetadataFeed, &str),
     validators: &CacheValidators,
-) -> Result<OutboundResponse, String> {
+) -> Result<OutboundResponse, FetchError> {
     let request = OutboundRequest {
         purpose: CallPurpose::Metadata,
-        target: CallTarget::parse(url).map_err(|error| error.to_string())?,
+        target: CallTarget::parse(url)?,
         // The author of a service definition must not gain access to private networks.
         scope: NetworkScope::Public,
         // Definitions allow plain http for signed metadata only.
@@ -60,8 +61,8 @@ pub(super) async fn download(
         .download(request, headers.collect(), timeouts)
         .await;
     response.map_err(|error| match error {
-        CallError::TooLarge(_) => MetadataError::TooLong(max_body_bytes(feed)).to_string(),
-        error => error.to_string(),
+        CallError::TooLarge(_) => FetchError::TooLarge(max_body_bytes(feed)),
+        error => error.into(),
     })
 }
 
@@ -91,13 +92,13 @@ pub(super) fn gzip_original_len(body: &[u8]) -> Option<usize> {
     u32::from_le_bytes(*length).try_into().ok()
 }
 
-pub(super) fn gunzip(body: &[u8], max_bytes: usize) -> Result<Vec<u8>, String> {
+pub(super) fn gunzip(body: &[u8], max_bytes: usize) -> Result<Vec<u8>, FeedError> {
     let mut text = Vec::with_capacity(gzip_original_len(body).unwrap_or(0).min(max_bytes) + 1);
     let mut reader = MultiGzDecoder::new(body).take(max_bytes as u64 + 1);
     match reader.read_to_end(&mut text) {
-        Ok(length) if length > max_bytes => Err(MetadataError::TooLong(max_bytes).to_string()),
+        Ok(length) if length > max_bytes => Err(MetadataError::TooLong(max_bytes).into()),
         Ok(_) => Ok(text),
-        Err(error) => Err(format!("the response is not valid gzip: {error}")),
+        Err(error) => Err(FeedError::Gzip(error)),
     }
 }
 
@@ -120,9 +121,19 @@ pub(super) mod tests {
         let body = gzip(&[b' '; 10_000]);
         assert_eq!(gzip_original_len(&body), Some(10_000));
         assert_eq!(gunzip(&body, 10_000).unwrap(), [b' '; 10_000]);
-        assert!(gunzip(&body, 9_999).unwrap_err().contains("larger than"));
+        assert!(
+            gunzip(&body, 9_999)
+                .unwrap_err()
+                .to_string()
+                .contains("larger than")
+        );
         let truncated = gunzip(&body[..body.len() - 5], 10_000);
-        assert!(truncated.unwrap_err().contains("not valid gzip"));
+        assert!(
+            truncated
+                .unwrap_err()
+                .to_string()
+                .contains("not valid gzip")
+        );
         assert_eq!(gzip_original_len(b"<?xml version"), None);
     }
 }

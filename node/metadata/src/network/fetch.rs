@@ -7,10 +7,11 @@ use jiff::Timestamp;
 
 use super::MetadataFetcher;
 use super::download::{download, gunzip, gzip_original_len, max_body_bytes, parse_validators};
-use crate::attempts::{FetchOutcome, MetadataFetchError};
+use crate::attempts::FetchOutcome;
 use crate::cache::{CachedMetadata, DocumentContents};
+use crate::errors::{FeedError, FetchError};
 use crate::feed::{MetadataFeed, run_deprioritized};
-use castor_cluster::documents::{DocumentChange, Documents};
+use castor_cluster::documents::{DocumentChange, DocumentChangeError, Documents};
 use castor_outbound::OutboundResponse;
 use castor_util::clock;
 
@@ -35,7 +36,7 @@ impl MetadataFetcher {
         &self,
         job: &FetchJob,
         now: Timestamp,
-    ) -> Result<FetchOutcome, MetadataFetchError> {
+    ) -> Result<FetchOutcome, FetchError> {
         let (feed, url, started) = (&job.feed, &*job.url, clock::timer_now());
         let cached = self.complete_entry(job, now).await;
         let conditions = cached.as_ref().map(|entry| entry.validators.clone());
@@ -68,31 +69,24 @@ impl MetadataFetcher {
             self.save(self.removal_changes(previous.as_slice())).await?;
             return Ok(not_found);
         }
+        if status.is_redirection() {
+            return Err(FetchError::Redirect(status));
+        }
         if !status.is_success() {
-            let remedy = if status.is_redirection() {
-                ": Castor does not follow redirects, so set metadataLocation to the target URL"
-            } else {
-                ""
-            };
-            return Err(format!("status {}{remedy}", status.as_u16()).into());
+            return Err(FetchError::Status(status));
         }
         let (checked, documents) = (job.clone(), self.documents.clone());
         let validate = move || checked.validate_response(response, previous, &documents, now);
         let checked = tokio::task::spawn_blocking(validate).await;
-        let rejection = |reason| MetadataFetchError {
-            reason,
-            is_rejected: !(feed.is_mdq() && is_new),
+        let rejection = if feed.is_mdq() && is_new {
+            FetchError::InvalidLookup
+        } else {
+            FetchError::Rejected
         };
-        let changes = match checked
-            .map_err(|error| error.to_string())?
-            .map_err(rejection)?
-        {
+        let changes = match checked?.map_err(rejection)? {
             Some(changes) => changes,
             None if is_new => return Ok(not_found),
-            None => {
-                let reason = "the response does not contain the requested SP";
-                return Err(rejection(reason.to_owned()));
-            }
+            None => return Err(FetchError::Rejected(FeedError::MissingEntity)),
         };
         let mut evictions = Vec::new();
         if feed.is_mdq() && is_new {
@@ -128,12 +122,15 @@ impl MetadataFetcher {
         entries.iter().flat_map(removal).collect()
     }
 
-    pub(super) async fn save(&self, changes: Vec<DocumentChange>) -> Result<(), String> {
+    pub(super) async fn save(
+        &self,
+        changes: Vec<DocumentChange>,
+    ) -> Result<(), DocumentChangeError> {
         if changes.is_empty() {
             return Ok(());
         }
         let saved = self.documents.commit(changes, self.node.as_str()).await;
-        saved.map(drop).map_err(|error| error.to_string())
+        saved.map(drop)
     }
 }
 
@@ -145,7 +142,7 @@ impl FetchJob {
         previous: Option<CachedMetadata>,
         documents: &Documents,
         now: Timestamp,
-    ) -> Result<Option<Vec<DocumentChange>>, String> {
+    ) -> Result<Option<Vec<DocumentChange>>, FeedError> {
         let (feed, url) = (&self.feed, &*self.url);
         let (mut text, validators) = (response.body, parse_validators(&response.headers));
         let gzip_len = gzip_original_len(&text);

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use prometheus::IntCounterVec;
 use tokio::sync::watch;
 
-use super::attempts::{FetchDecision, FetchOutcome, FetchSchedule, RETRY_INTERVAL};
+use super::attempts::{FetchDecision, FetchFailure, FetchOutcome, FetchSchedule, RETRY_INTERVAL};
 use super::cache::CachedMetadata;
 use super::feed::MetadataFeed;
 use super::{Inner, MetadataResolver, ReloadLane, ResolvedSp, matching_definitions};
@@ -132,8 +132,11 @@ impl MetadataResolver {
         entries
             .retain(|cached| cached.is_older_than(UNUSED_RETENTION, now) && rank(&cached.url) == 0);
         let unused = fetcher.removal_changes(&entries);
-        if let Err(why) = fetcher.save(unused).await {
-            tracing::debug!(why, "unused SAML metadata was not removed");
+        if let Err(error) = fetcher.save(unused).await {
+            tracing::debug!(
+                why = error.to_string(),
+                "unused SAML metadata was not removed"
+            );
         }
     }
 
@@ -305,7 +308,8 @@ impl MetadataResolver {
         };
         let mut outcome = fetcher
             .fetch(job, add_elapsed(now, started.elapsed()))
-            .await;
+            .await
+            .map_err(FetchFailure::from);
         fetcher.count_fetch(match &outcome {
             Ok(FetchOutcome::Fetched) => "fetched",
             Ok(FetchOutcome::NotFound(_)) => "unknown",

@@ -160,7 +160,7 @@ impl AuditLogFilter {
         for (name, key, text) in fields {
             if let Some(text) = non_empty(text.as_ref()) {
                 let pattern = Pattern::compile(text, MatchMode::Full, false)
-                    .map_err(|error| format!("{name}: {}", error.0))?;
+                    .map_err(|error| format!("{name}: {error}"))?;
                 patterns.push((key, pattern));
             }
         }

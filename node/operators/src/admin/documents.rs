@@ -66,7 +66,7 @@ impl Admin {
         pending.release_changed(&changed, &providers);
         pending
             .reserve(&providers)
-            .map_err(DocumentChangeError::Rejected)?;
+            .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
         let saved = documents.commit(changes, &actor.name).await;
         let mut saved = saved.inspect_err(|_| pending.release(&providers))?;
         for version in &saved.versions {

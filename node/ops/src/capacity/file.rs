@@ -59,14 +59,14 @@ pub(super) fn read(path: &Path) -> Result<PeaksByHour, PeaksFileError> {
 }
 
 /// Replaces the file atomically.
-pub(super) fn write(path: &Path, hours: &[HourlyPeaks]) -> Result<(), String> {
+pub(super) fn write(path: &Path, hours: &[HourlyPeaks]) -> anyhow::Result<()> {
     let mut text = format!("{FORMAT} {VERSION}\n");
     for peaks in hours {
         let numbers: Vec<String> = Vec::from(*peaks).iter().map(u32::to_string).collect();
         let numbers = numbers.join(" ");
         text.push_str(&format!("{numbers} {}\n", checksum(&numbers)));
     }
-    files::write(path, text.as_bytes(), PRIVATE).map_err(|error| format!("{error:#}"))
+    files::write(path, text.as_bytes(), PRIVATE)
 }
 
 fn parse_line(line: &str) -> Option<HourlyPeaks> {

@@ -64,7 +64,9 @@ impl PeakStore {
         let Some(path) = self.path.as_ref().map(lock) else {
             return;
         };
-        let problem = file::write(&path, &self.hours()).err();
+        let problem = file::write(&path, &self.hours())
+            .err()
+            .map(|error| format!("{error:#}"));
         let previous = std::mem::replace(&mut *lock(&self.problem), problem.clone());
         if let (None, Some(error)) = (previous, problem) {
             tracing::warn!(error, "new peaks are kept in memory only");

@@ -195,7 +195,7 @@ fn read_request_rules(policy: &mut FieldReader<'_, '_>, rules: &mut AccessRules)
     let mut add = |policy: &mut FieldReader<'_, '_>, key: &str, part: RequestPart, source: &str| {
         match Pattern::compile(source, MatchMode::Partial, true) {
             Ok(pattern) => rules.request.push(RequestRule { part, pattern }),
-            Err(e) => policy.error_at(key, &e.0),
+            Err(e) => policy.error_at(key, &e.to_string()),
         }
     };
     if let Some(source) = policy.text("ipAddress") {

@@ -180,7 +180,7 @@ fn read_trigger(
         (Some(names), Some(pattern)) => {
             let compiled = Pattern::compile(&pattern, MatchMode::Partial, false);
             if let Err(error) = &compiled {
-                policy.error_at(value_key, &error.0);
+                policy.error_at(value_key, &error.to_string());
             }
             let names = names.split(',').map(|name| name.trim().to_owned());
             Some(AttributeTrigger {

@@ -681,7 +681,7 @@ fn read_matcher(
     match Pattern::compile(service_id?, extent, true) {
         Ok(pattern) => Some(ServiceMatcher::Pattern(pattern)),
         Err(e) => {
-            fields.error_at("serviceId", &e.0);
+            fields.error_at("serviceId", &e.to_string());
             None
         }
     }

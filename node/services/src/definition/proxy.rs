@@ -55,7 +55,7 @@ fn read_regex_policy(policy: &mut FieldReader<'_, '_>, service_id: &str) -> Prox
             ProxyPolicy::Pattern(pattern)
         }
         Err(e) => {
-            policy.error_at("pattern", &e.0);
+            policy.error_at("pattern", &e.to_string());
             ProxyPolicy::Refuse
         }
     }

@@ -286,7 +286,7 @@ fn read_extractions(policy: &mut FieldReader<'_, '_>) -> Vec<ExtractionRule> {
                     transform,
                 });
             }
-            Some(Err(e)) => rule.error_at("pattern", &e.0),
+            Some(Err(e)) => rule.error_at("pattern", &e.to_string()),
             None => {}
         }
         rule.finish(UnknownKeys::Reject);
@@ -346,7 +346,7 @@ fn read_filter(mut fields: FieldReader<'_, '_>) -> Option<(i64, ValueFilter)> {
             match Pattern::compile(&source?, MatchMode::Full, true) {
                 Ok(pattern) => Some(ValueFilter::Pattern(pattern)),
                 Err(e) => {
-                    fields.error_at("pattern", &e.0);
+                    fields.error_at("pattern", &e.to_string());
                     None
                 }
             }

@@ -69,7 +69,7 @@ pub(super) fn read(
     match remove.map(|source| Pattern::compile(&format!("(?s){source}"), MatchMode::Partial, false))
     {
         Some(Ok(pattern)) => username.remove = Some(pattern),
-        Some(Err(e)) => provider.error_at("removePattern", &e.0),
+        Some(Err(e)) => provider.error_at("removePattern", &e.to_string()),
         None => {}
     }
     provider.finish(UnknownKeys::Reject);

@@ -24,7 +24,7 @@ use super::definition::{
 };
 use super::history::{FolderHistory, MissingDefinitions};
 use super::json;
-use super::key::{MAX_KEY_BYTES, ServicePublicKey};
+use super::key::{MAX_KEY_BYTES, ServiceKeyError, ServicePublicKey};
 use super::registry::{RegistrySnapshot, ServiceRegistry};
 use super::stored::{StoredDefinition, StoredDefinitions};
 use super::yaml;
@@ -77,6 +77,23 @@ impl fmt::Display for DefinitionLoadError {
         }
         Ok(())
     }
+}
+
+/// Why a definition file, or a key file that it names, cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum DefinitionFileError {
+    #[error("cannot read the file: {0}")]
+    Unreadable(std::io::Error),
+    #[error("is not a file")]
+    NotAFile,
+    #[error(transparent)]
+    Encoding(#[from] text::TextDecodeError),
+    #[error(transparent)]
+    Syntax(#[from] json::JsonError),
+    #[error(transparent)]
+    PublicKey(#[from] ServiceKeyError),
+    #[error(transparent)]
+    Jwks(#[from] jwk::JwksError),
 }
 
 /// The result of loading a folder.
@@ -238,7 +255,7 @@ pub fn parse_file(path: PathBuf) -> DefinitionFile {
     parse_bytes(path, &bytes)
 }
 
-fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> DefinitionFile {
+fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, DefinitionFileError>) -> DefinitionFile {
     let mut report = DefinitionReport::default();
     let mut outline = DefinitionOutline::default();
     let is_unreadable = bytes.is_err();
@@ -260,8 +277,8 @@ fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> DefinitionFile
             let bytes = bytes.as_deref().unwrap_or_default();
             RegisteredService::from_malformed(&String::from_utf8_lossy(bytes))
         }
-        Err(message) => {
-            report.error(0, "", message);
+        Err(error) => {
+            report.error(0, "", &error.to_string());
             None
         }
     };
@@ -290,16 +307,15 @@ fn parse_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> DefinitionFile
 ///
 /// # Errors
 /// Fails if the file cannot be read or parsed.
-pub fn read_document(path: &Path) -> Result<serde_json::Value, String> {
+pub fn read_document(path: &Path) -> Result<serde_json::Value, DefinitionFileError> {
     let bytes = read_bounded(path, json::MAX_DEFINITION_BYTES)?;
-    let text = text::decode(&bytes).map_err(|error| error.to_string())?;
+    let text = text::decode(&bytes)?;
     let parsed = if is_yaml(path) {
         yaml::parse(&text)
     } else {
         json::parse(&text)
     };
-    let node = parsed.map_err(|error| error.to_string())?;
-    Ok(definition::to_json_with_secrets(&node))
+    Ok(definition::to_json_with_secrets(&parsed?))
 }
 
 /// Builds a definition from parsed text, and loads the key files that it refers to.
@@ -311,10 +327,10 @@ pub(super) fn parse_and_load_keys(
     let mut service = RegisteredService::from_parse_result(text, parsed, report)?;
     if let Some(location) = service.required_key().cloned() {
         let key = read_bounded(Path::new(&location.path), MAX_KEY_BYTES);
-        match key.and_then(|bytes| ServicePublicKey::parse(&bytes)) {
+        match key.and_then(|bytes| Ok(ServicePublicKey::parse(&bytes)?)) {
             Ok(key) => service.set_key(key),
-            Err(message) => {
-                let message = format!("{}: {message}", location.path);
+            Err(error) => {
+                let message = format!("{}: {error}", location.path);
                 report.error(location.line, "publicKey.location", &message);
                 service.status = DefinitionStatus::Rejected;
             }
@@ -322,11 +338,11 @@ pub(super) fn parse_and_load_keys(
     }
     if let Some(location) = service.jwks_location().cloned() {
         let text = read_bounded(Path::new(&location.path), jwk::MAX_JWKS_BYTES);
-        let text = text.and_then(|bytes| text::decode(&bytes).map_err(|error| error.to_string()));
-        match text.and_then(|text| jwk::parse_jwks(&text).map_err(|error| error.to_string())) {
+        let text = text.and_then(|bytes| Ok(text::decode(&bytes)?));
+        match text.and_then(|text| Ok(jwk::parse_jwks(&text)?)) {
             Ok(keys) => service.set_client_keys(keys),
-            Err(message) => {
-                let message = format!("{}: {message}", location.path);
+            Err(error) => {
+                let message = format!("{}: {error}", location.path);
                 report.error(location.line, "jwks", &message);
                 service.status = DefinitionStatus::Rejected;
             }
@@ -485,13 +501,15 @@ fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
 }
 
 /// Reads at most `max + 1` bytes, so that the caller can detect an oversized file.
-fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, String> {
-    let read_error = |e: std::io::Error| format!("cannot read the file: {e}");
+fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, DefinitionFileError> {
     // Checked first, because opening a pipe would wait for a writer.
-    if !std::fs::metadata(path).map_err(read_error)?.is_file() {
-        return Err("is not a file".into());
+    if !std::fs::metadata(path)
+        .map_err(DefinitionFileError::Unreadable)?
+        .is_file()
+    {
+        return Err(DefinitionFileError::NotAFile);
     }
-    files::read_up_to(path, max as u64).map_err(read_error)
+    files::read_up_to(path, max as u64).map_err(DefinitionFileError::Unreadable)
 }
 
 /// Keeps a registry in sync with a definitions folder.

@@ -33,10 +33,10 @@ pub(super) fn translate(source: &str, partial: bool) -> Result<TranslatedPattern
     };
     while translator.step()? {}
     if !translator.classes.is_empty() {
-        return Err(error("a character class `[` is not closed"));
+        return Err(PatternError::UnclosedClass);
     }
     if !translator.groups.is_empty() {
-        return Err(error("unclosed group: a `(` has no `)`"));
+        return Err(PatternError::UnclosedGroup);
     }
     Ok(TranslatedPattern {
         text: translator.out,
@@ -44,10 +44,6 @@ pub(super) fn translate(source: &str, partial: bool) -> Result<TranslatedPattern
         has_case_flag: translator.has_case_flag,
         superset: translator.superset,
     })
-}
-
-fn error(message: impl Into<String>) -> PatternError {
-    PatternError(message.into())
 }
 
 /// Whether a quantifier may follow the previous token.
@@ -139,9 +135,7 @@ impl Translator<'_> {
                 }
             }
             '*' | '+' | '?' | '{' if previous != RepeatState::Repeatable => {
-                return Err(error(format!(
-                    "`{c}` follows another quantifier, or what cannot be repeated"
-                )));
+                return Err(PatternError::NotRepeatable(c));
             }
             '*' | '+' | '?' => {
                 self.repeat = RepeatState::AfterQuantifier;
@@ -177,9 +171,7 @@ impl Translator<'_> {
             .next()
             .is_none_or(|high| high.is_empty() || is_number(high));
         if !low_ok || !high_ok || parts.next().is_some() || inner.len() == self.rest.len() {
-            return Err(error(
-                "`{` must begin a count such as {2} or {1,3}; a literal brace is `\\{`",
-            ));
+            return Err(PatternError::InvalidCount);
         }
         self.emit('{');
         self.emit_str(inner);
@@ -221,16 +213,14 @@ impl Translator<'_> {
         self.has_case_flag |= flags.contains('i');
         match flags.chars().find(|c| !matches!(c, 'i' | 's' | 'm' | '-')) {
             None if !flags.is_empty() => Ok(()),
-            Some(flag) => Err(error(format!(
-                "the flag `(?{flag})` is not supported; i, s and m are"
-            ))),
-            None => Err(error("`(?` begins no group that is supported")),
+            Some(flag) => Err(PatternError::UnsupportedFlag(flag)),
+            None => Err(PatternError::UnsupportedGroup),
         }
     }
 
     fn close_group(&mut self) -> Result<(), PatternError> {
         let Some(group) = self.groups.pop() else {
-            return Err(error("a `)` has no `(`; a literal one is `\\)`"));
+            return Err(PatternError::UnopenedGroup);
         };
         self.emit(')');
         if let Some(start) = group {
@@ -243,9 +233,7 @@ impl Translator<'_> {
     fn open_class(&mut self) -> Result<(), PatternError> {
         // Versions of Java differ in what the outer `^` applies to.
         if self.classes.contains(&true) {
-            return Err(error(
-                "a class within a negated class `[^...]`; write what it holds without brackets",
-            ));
+            return Err(PatternError::NestedInNegatedClass);
         }
         self.emit('[');
         let negated = self.rest.strip_prefix('^');
@@ -254,12 +242,10 @@ impl Translator<'_> {
             self.emit('^');
         }
         if self.rest.starts_with(']') {
-            return Err(error("a character class is empty; a literal `]` is `\\]`"));
+            return Err(PatternError::EmptyClass);
         }
         if self.rest.starts_with(':') && !self.classes.is_empty() {
-            return Err(error(
-                "`[[:name:]]` means something else in Java; write \\p{Alpha}, \\p{Digit} ...",
-            ));
+            return Err(PatternError::PosixBracket);
         }
         self.classes.push(negated.is_some());
         self.last_item = ClassItem::Start;
@@ -277,9 +263,7 @@ impl Translator<'_> {
                 self.emit(']');
             }
             '-' if self.rest.starts_with('-') => {
-                return Err(error(
-                    "`--` inside a character class; a literal dash is `\\-`",
-                ));
+                return Err(PatternError::DoubleDash);
             }
             '-' if self.last_item == ClassItem::Char && !self.rest.starts_with(['[', ']']) => {
                 self.last_item = ClassItem::Dash;
@@ -300,9 +284,7 @@ impl Translator<'_> {
         let right = self.rest.get(1..).unwrap_or_default();
         let negated = self.classes.last() == Some(&true);
         if negated || self.last_item == ClassItem::Start || right.starts_with(['&', ']']) {
-            return Err(error(
-                "`&&` must stand between two classes, as in [a-z&&[^x]], and not in `[^...]`",
-            ));
+            return Err(PatternError::MisplacedIntersection);
         }
         self.rest = right;
         self.last_item = ClassItem::Start;
@@ -336,7 +318,7 @@ impl Translator<'_> {
 
     fn emit_class(&mut self, class: &str) -> Result<(), PatternError> {
         if self.last_item == ClassItem::Dash && !self.classes.is_empty() {
-            return Err(error("a range in a character class ends in a class"));
+            return Err(PatternError::RangeEndsInClass);
         }
         self.last_item = ClassItem::Set;
         self.emit_str(class);
@@ -345,7 +327,7 @@ impl Translator<'_> {
 
     fn translate_escape(&mut self) -> Result<(), PatternError> {
         let Some(c) = self.next_char() else {
-            return Err(error("the pattern ends in a single backslash"));
+            return Err(PatternError::TrailingBackslash);
         };
         let in_class = !self.classes.is_empty();
         match c {
@@ -372,7 +354,7 @@ impl Translator<'_> {
                 self.emit_backreference(c, name);
             }
             _ if c.is_ascii_alphanumeric() => {
-                return Err(error(format!("the escape `\\{c}` is not supported here")));
+                return Err(PatternError::UnsupportedEscape(c));
             }
             _ => self.emit_literal(c),
         }
@@ -404,7 +386,7 @@ impl Translator<'_> {
     /// `\Q..\E`: everything between is literal; without `\E` it runs to the end.
     fn translate_quote(&mut self) -> Result<(), PatternError> {
         if self.last_item == ClassItem::Dash && !self.classes.is_empty() {
-            return Err(error("a range in a character class ends in `\\Q`"));
+            return Err(PatternError::RangeEndsInQuote);
         }
         let (text, rest) = match self.rest.split_once("\\E") {
             Some((text, rest)) => (text, rest),
@@ -433,9 +415,7 @@ impl Translator<'_> {
             .ok()
             .and_then(char::from_u32);
         let Some(c) = code.filter(|_| digits.bytes().all(|b| b.is_ascii_hexdigit())) else {
-            return Err(error(format!(
-                "`\\{kind}` needs a hexadecimal character code"
-            )));
+            return Err(PatternError::InvalidCharacterCode(kind));
         };
         self.rest = self.rest.get(consumed..).unwrap_or("");
         self.emit_str(&format!(r"\x{{{:x}}}", u32::from(c)));
@@ -456,7 +436,7 @@ impl Translator<'_> {
             let p = if negated { 'P' } else { 'p' };
             self.emit_class(&format!(r"\{p}{{{category}}}"))?;
         } else {
-            return Err(error(format!("the class `\\p{{{name}}}` is not supported")));
+            return Err(PatternError::UnsupportedClass(name.to_owned()));
         }
         self.rest = self.rest.get(consumed..).unwrap_or("");
         Ok(())

@@ -14,9 +14,11 @@ use std::sync::OnceLock;
 
 use anchored::AnchoredRegex;
 
+pub use error::PatternError;
 pub use literals::LiteralSet;
 
 mod anchored;
+mod error;
 mod host;
 mod java;
 mod literals;
@@ -26,11 +28,6 @@ pub const MAX_PATTERN_BYTES: usize = 4096;
 const MAX_COMPILED_BYTES: usize = 2 * 1024 * 1024;
 /// Limits one match to a few milliseconds.
 const MAX_BACKTRACK_STEPS: usize = 50_000;
-
-/// Why a pattern is invalid, and how to correct it.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct PatternError(pub String);
 
 /// A match exceeded the step limit, or depends on case folding that differs from Java's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -108,27 +105,26 @@ impl Pattern {
     /// Names the construct that cannot be translated, or gives the compiler's message.
     pub fn compile(source: &str, mode: MatchMode, ignore_case: bool) -> Result<Self, PatternError> {
         if source.len() > MAX_PATTERN_BYTES {
-            return Err(PatternError(format!(
-                "the pattern is longer than {MAX_PATTERN_BYTES} bytes"
-            )));
+            return Err(PatternError::TooLong);
         }
         let translated = java::translate(source, mode == MatchMode::Partial)?;
         let anchor = |text: &str| match mode {
             MatchMode::Full => format!(r"\A(?:{text})\z"),
             MatchMode::Partial => text.to_owned(),
         };
-        let to_error = |e: regex::Error| PatternError(error_reason(&e.to_string()));
         let compile_linear = |text: &str| {
             if mode == MatchMode::Full && ignore_case {
                 let anchored = AnchoredRegex::compile(text, MAX_COMPILED_BYTES);
-                return anchored.map(LinearMatcher::Anchored).map_err(to_error);
+                return anchored
+                    .map(LinearMatcher::Anchored)
+                    .map_err(PatternError::Regex);
             }
             regex::RegexBuilder::new(&anchor(text))
                 .case_insensitive(ignore_case)
                 .size_limit(MAX_COMPILED_BYTES)
                 .build()
                 .map(LinearMatcher::Regex)
-                .map_err(to_error)
+                .map_err(PatternError::Regex)
         };
         let engine = if translated.needs_backtracking {
             let exact = fancy_regex::RegexBuilder::new(&anchor(&translated.text))
@@ -136,7 +132,7 @@ impl Pattern {
                 .backtrack_limit(MAX_BACKTRACK_STEPS)
                 .delegate_size_limit(MAX_COMPILED_BYTES)
                 .build()
-                .map_err(|e| PatternError(error_reason(&e.to_string())))?;
+                .map_err(|error| PatternError::FancyRegex(Box::new(error)))?;
             RegexEngine::Backtracking {
                 superset: compile_linear(&translated.superset)?,
                 exact: Box::new(exact),
@@ -278,14 +274,6 @@ impl Pattern {
     pub fn as_str(&self) -> &str {
         &self.source
     }
-}
-
-/// Extracts the last line of a compiler error. The other lines only point at the position in the
-/// pattern.
-fn error_reason(message: &str) -> String {
-    let last = message.lines().rev().find(|l| !l.trim().is_empty());
-    let reason = last.unwrap_or(message).trim();
-    reason.strip_prefix("error: ").unwrap_or(reason).to_owned()
 }
 
 #[cfg(test)]

@@ -156,8 +156,8 @@ fn errors_name_the_unsupported_construct() {
         (r"(a{999}){999}", "size limit"),
     ] {
         let error = Pattern::compile(pattern, MatchMode::Full, true).unwrap_err();
-        assert!(error.0.contains(expected), "{pattern}: {error}");
-        assert!(!error.0.contains('\n'));
+        assert!(error.to_string().contains(expected), "{pattern}: {error}");
+        assert!(!error.to_string().contains('\n'));
     }
     assert!(Pattern::compile(&"a".repeat(5000), MatchMode::Full, true).is_err());
 }

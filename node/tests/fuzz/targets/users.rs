@@ -1,7 +1,7 @@
 //! Fuzzes the parsing of the users file.
 
 use castor_authn::PasswordCredential;
-use castor_authn::file::{UsersFile, UsersFileError};
+use castor_authn::file::UsersFile;
 use castor_authn::password::{MAX_LANES, MAX_MEMORY_KIB, MAX_PASSES};
 use castor_config::MAX_SESSION_ATTRIBUTE_BYTES;
 use castor_util::clock::Rng;
@@ -14,7 +14,8 @@ pub fn users(bytes: &[u8]) {
     let max_bytes = 512 * bytes.len() + 65_536;
     match super::within(max_bytes, || UsersFile::parse(text, &Rng::seeded(1))) {
         Ok(users) => check_users(&users),
-        Err(UsersFileError(message)) => {
+        Err(error) => {
+            let message = error.to_string();
             let line = message
                 .strip_prefix("line ")
                 .and_then(|rest| rest.split_once(':'));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use castor_api::upstream::UpstreamState;
 use castor_config::upstream::{self, is_secure_url};
 use castor_saml::keys::Certificate;
-use castor_saml::metadata::{RemoteIdp, parse_identity_providers};
+use castor_saml::metadata::{MetadataError, RemoteIdp, parse_identity_providers};
 use castor_util::percent::encode;
 use castor_util::{clock, files};
 use http::StatusCode;
@@ -16,6 +16,7 @@ use jiff::Timestamp;
 use moka::future::Cache;
 
 use crate::cache::{FetchCache, Freshness};
+use crate::errors::ProviderSettingError;
 use crate::exchange::{UpstreamError, UpstreamErrorKind, invalid};
 use crate::http_client::{IdpHttpRequest, UpstreamContext};
 use crate::unix_millis;
@@ -46,9 +47,12 @@ struct IdpMetadataSet {
 }
 
 impl IdpMetadataSet {
-    fn parse(xml: &[u8], signers: Option<&[Certificate]>, now: Timestamp) -> Result<Self, String> {
-        let providers =
-            parse_identity_providers(xml, signers, now).map_err(|error| error.to_string())?;
+    fn parse(
+        xml: &[u8],
+        signers: Option<&[Certificate]>,
+        now: Timestamp,
+    ) -> Result<Self, MetadataError> {
+        let providers = parse_identity_providers(xml, signers, now)?;
         Ok(Self {
             xml: (providers.len() == 1 && xml.len() <= MAX_ENTITY_BYTES).then(|| xml.to_vec()),
             providers: providers.into_iter().map(Arc::new).collect(),
@@ -57,34 +61,34 @@ impl IdpMetadataSet {
 }
 
 impl IdpMetadataSource {
-    pub(super) fn load(settings: &upstream::SamlUpstreamConfig) -> Result<Self, String> {
+    pub(super) fn load(
+        settings: &upstream::SamlUpstreamConfig,
+    ) -> Result<Self, ProviderSettingError> {
         let signers = settings.signer_file.as_ref().map(|path| {
-            let describe =
-                |detail: String| format!("saml.signer_file: {}: {detail}", path.display());
-            let text = castor_config::pem::read_certificate_text(path)
-                .map_err(|error| describe(error.to_string()))?;
-            Certificate::parse_all(&text).map_err(|error| describe(error.to_string()))
+            let text = castor_config::pem::read_certificate_text(path).map_err(|error| {
+                ProviderSettingError::Pem("saml.signer_file", path.clone(), error)
+            })?;
+            Certificate::parse_all(&text)
+                .map_err(|error| ProviderSettingError::InvalidSigner(path.clone(), error))
         });
         let signers: Option<Arc<[Certificate]>> = signers.transpose()?.map(Into::into);
         let now = clock::Clock::system().timestamp();
         let file = settings.metadata_file.as_ref().map(|path| {
-            let describe =
-                |detail: String| format!("saml.metadata_file: {}: {detail}", path.display());
             let text = files::read_up_to(path, MAX_AGGREGATE_BYTES as u64);
-            let text = text.map_err(|error| describe(error.to_string()))?;
+            let text = text.map_err(|error| {
+                ProviderSettingError::Unreadable("saml.metadata_file", path.clone(), error)
+            })?;
             if text.len() > MAX_AGGREGATE_BYTES {
-                return Err(describe(
-                    "is larger than 32 MiB; use a metadata query (MDQ) URL with {0} \
-                                  in saml.metadata_url"
-                        .to_owned(),
-                ));
+                return Err(ProviderSettingError::MetadataTooLarge(path.clone()));
             }
             // Expired metadata disables its IdP, but must not keep the node from starting.
             let metadata = IdpMetadataSet::parse(&text, signers.as_deref(), now).or_else(|error| {
                 IdpMetadataSet::parse(&text, signers.as_deref(), Timestamp::UNIX_EPOCH)
                     .or(Err(error))
             });
-            Ok((Arc::new(metadata.map_err(describe)?), now))
+            let metadata = metadata
+                .map_err(|error| ProviderSettingError::InvalidMetadata(path.clone(), error))?;
+            Ok((Arc::new(metadata), now))
         });
         Ok(Self {
             settings: settings.clone(),

@@ -25,6 +25,7 @@ use castor_util::percent::encode;
 use jiff::Timestamp;
 
 use crate::cache::Freshness;
+use crate::errors::ProviderSettingError;
 use crate::exchange::{
     BrowserMessage, CallbackMessage, UpstreamClaims, UpstreamError, UpstreamErrorKind,
     UpstreamRequest, invalid,
@@ -65,23 +66,19 @@ fn preferred_endpoint(endpoints: &[SamlEndpoint]) -> Option<&SamlEndpoint> {
 }
 
 impl SamlUpstream {
-    pub(crate) fn load(settings: &upstream::SamlUpstreamConfig) -> Result<Self, String> {
+    pub(crate) fn load(
+        settings: &upstream::SamlUpstreamConfig,
+    ) -> Result<Self, ProviderSettingError> {
         let keys = settings.key_files.iter().map(|path| {
-            let describe = |detail: String| format!("saml.key_files: {}: {detail}", path.display());
-            let text =
-                castor_config::pem::read_text(path).map_err(|error| describe(error.to_string()))?;
-            let key = SamlCredential::from_pem(&text, &text);
-            let key = key.map_err(|error| {
-                describe(format!(
-                    "{error}; the file must have a key and its certificate"
-                ))
+            let text = castor_config::pem::read_text(path).map_err(|error| {
+                ProviderSettingError::Pem("saml.key_files", path.clone(), error)
             })?;
+            let key = SamlCredential::from_pem(&text, &text);
+            let key = key.map_err(|error| ProviderSettingError::InvalidKey(path.clone(), error))?;
             if key.can_decrypt() {
                 Ok(key)
             } else {
-                Err(describe(
-                    "assertion encryption requires an RSA key".to_owned(),
-                ))
+                Err(ProviderSettingError::NotRsa(path.clone()))
             }
         });
         Ok(Self {

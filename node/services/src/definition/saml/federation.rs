@@ -221,7 +221,9 @@ fn compile(
     extent: MatchMode,
 ) -> Option<Pattern> {
     let pattern = Pattern::compile(source, extent, true);
-    pattern.map_err(|error| policy.error_at(key, &error.0)).ok()
+    pattern
+        .map_err(|error| policy.error_at(key, &error.to_string()))
+        .ok()
 }
 
 /// Warns of policies that can never release anything, and keeps user names from being sent to a

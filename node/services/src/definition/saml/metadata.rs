@@ -40,7 +40,7 @@ fn read_sources(fields: &mut FieldReader<'_, '_>) -> Vec<MetadataSource> {
     for location in list.split(',').map(str::trim).filter(|p| !p.is_empty()) {
         match parse_location(location, is_signed) {
             Ok(source) => sources.push(source),
-            Err(message) => fields.error_at(KEY, &message),
+            Err(error) => fields.error_at(KEY, &error.to_string()),
         }
     }
     sources
@@ -67,13 +67,36 @@ fn read_inline(fields: &mut FieldReader<'_, '_>, text: &str) -> Option<MetadataS
     }
 }
 
-/// Parses one metadata location. The error includes a remedy.
-fn parse_location(location: &str, is_signed: bool) -> Result<MetadataSource, String> {
+const LOCATION_HINT: &str =
+    "write a file, a folder or a URL, such as file:/etc/castor/saml/app.xml";
+
+/// Why a metadata location is invalid.
+#[derive(Debug, thiserror::Error)]
+enum LocationError {
+    #[error("is a script, and scripts are not run; name the metadata itself")]
+    Script,
+    #[error("expressions are not evaluated; write the location itself")]
+    Expression,
+    #[error("must be a URL without a user name or spaces")]
+    InvalidUrl,
+    #[error(
+        "metadata fetched over http can be modified in transit: use https, or set metadataSignatureLocation to the signer's certificate"
+    )]
+    UnsignedOverHttp,
+    #[error("{{0}} is allowed only after the host")]
+    PlaceholderInHost,
+    #[error("is not an absolute path; {LOCATION_HINT}")]
+    RelativePath,
+    #[error("`{0}:` is not a supported location; {LOCATION_HINT}")]
+    UnsupportedScheme(String),
+}
+
+fn parse_location(location: &str, is_signed: bool) -> Result<MetadataSource, LocationError> {
     if is_script(location) {
-        return Err("is a script, and scripts are not run; name the metadata itself".to_owned());
+        return Err(LocationError::Script);
     }
     if location.contains("${") || location.contains("#{") {
-        return Err("expressions are not evaluated; write the location itself".to_owned());
+        return Err(LocationError::Expression);
     }
     if let Some(path) = local_path(location) {
         return Ok(MetadataSource::Path(path.into()));
@@ -81,29 +104,22 @@ fn parse_location(location: &str, is_signed: bool) -> Result<MetadataSource, Str
     let scheme = location.split_once(':').map(|(scheme, _)| scheme);
     let scheme = scheme.unwrap_or_default().to_ascii_lowercase();
     if !["http", "https"].contains(&scheme.as_str()) {
-        let reason = if scheme.is_empty() {
-            "is not an absolute path".to_owned()
+        return Err(if scheme.is_empty() {
+            LocationError::RelativePath
         } else {
-            format!("`{scheme}:` is not a supported location")
-        };
-        return Err(format!(
-            "{reason}; write a file, a folder or a URL, such as file:/etc/castor/saml/app.xml"
-        ));
+            LocationError::UnsupportedScheme(scheme)
+        });
     }
     if !is_web_url(location) {
-        return Err("must be a URL without a user name or spaces".to_owned());
+        return Err(LocationError::InvalidUrl);
     }
     if scheme == "http" && !is_signed {
-        return Err(
-            "metadata fetched over http can be modified in transit: use https, or set \
-             metadataSignatureLocation to the signer's certificate"
-                .to_owned(),
-        );
+        return Err(LocationError::UnsignedOverHttp);
     }
     // Otherwise the sender of a request would choose the host that Castor calls.
     let host = location.split('/').nth(2).unwrap_or_default();
     if host.contains('{') {
-        return Err("{0} is allowed only after the host".to_owned());
+        return Err(LocationError::PlaceholderInHost);
     }
     Ok(if location.contains("{0}") {
         MetadataSource::Query(location.to_owned())
@@ -165,7 +181,7 @@ fn read_entity_filter(fields: &mut FieldReader<'_, '_>) -> Option<EntityFilter> 
     match Pattern::compile(&source, MatchMode::Full, false) {
         Ok(pattern) => Some(EntityFilter { pattern, include }),
         Err(e) => {
-            fields.error_at("metadataCriteriaPattern", &e.0);
+            fields.error_at("metadataCriteriaPattern", &e.to_string());
             None
         }
     }

@@ -97,7 +97,7 @@ fn read_key_fingerprint(fields: &mut FieldReader<'_, '_>) -> Option<Pattern> {
     match Pattern::compile(source.trim(), MatchMode::Partial, true) {
         Ok(pattern) => Some(pattern),
         Err(e) => {
-            fields.error_at(KEY, &e.0);
+            fields.error_at(KEY, &e.to_string());
             None
         }
     }

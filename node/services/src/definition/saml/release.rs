@@ -42,7 +42,7 @@ pub(in super::super) fn read_entity_ids(policy: &mut FieldReader<'_, '_>) -> Opt
     match Pattern::compile(&source, extent, true) {
         Ok(pattern) => Some(EntityFilter { pattern, include }),
         Err(e) => {
-            policy.error_at("entityIds", &e.0);
+            policy.error_at("entityIds", &e.to_string());
             None
         }
     }
