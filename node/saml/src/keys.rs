@@ -134,13 +134,13 @@ impl Certificate {
 
     /// Returns the SHA-256 hash of the certificate, in lower-case hexadecimal.
     pub fn fingerprint(&self) -> String {
-        to_hex(digest(&SHA256, &self.der).as_ref())
+        hex::encode(digest(&SHA256, &self.der))
     }
 
     /// Returns the SHA-1 hash of the `SubjectPublicKeyInfo`, in lower-case hexadecimal. Apereo CAS
     /// identifies keys by it.
     pub fn key_sha1(&self) -> String {
-        to_hex(digest(&SHA1_FOR_LEGACY_USE_ONLY, self.spki()).as_ref())
+        hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, self.spki()))
     }
 
     /// Encodes the certificate for metadata and signatures.
@@ -163,10 +163,6 @@ fn subslice_range(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
     let range = start..start.checked_add(part.len())?;
     // A parser may return a copy.
     (whole.get(range.clone())? == part).then_some(range)
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn is_p256(point: &[u8]) -> bool {

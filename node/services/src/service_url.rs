@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use castor_proto::text::all_bytes;
+use hex::FromHex as _;
 
 use super::dot_segments::has_dot_segment;
 use super::url::{authority_end, path_end, split_scheme, strip_jsessionid};
@@ -247,12 +248,8 @@ fn decode(url: &str, plus: PlusSign) -> Option<String> {
             b'%' => {
                 let (digits, tail) = rest.split_at_checked(2)?;
                 rest = tail;
-                let digits = std::str::from_utf8(digits).ok()?;
-                digits
-                    .bytes()
-                    .all(|b| b.is_ascii_hexdigit())
-                    .then_some(())?;
-                u8::from_str_radix(digits, 16).ok()?
+                let [byte] = <[u8; 1]>::from_hex(digits).ok()?;
+                byte
             }
             other => *other,
         });

@@ -9,7 +9,7 @@ pub fn pluralize(count: impl TryInto<u64>, singular: &str, plural: &str) -> Stri
 
 /// Formats bytes as lowercase hex.
 pub fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Returns whether a byte must be escaped in a JSON string.

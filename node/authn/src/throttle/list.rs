@@ -183,8 +183,7 @@ impl Throttle {
         hasher.update(&key.address);
         hasher.update(key.user.as_ref().map_or(&[], |user| user.as_slice()));
         let hash = hasher.finalize();
-        let bytes = hash.as_bytes().iter().take(HANDLE_BYTES);
-        bytes.map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&hash.as_bytes()[..HANDLE_BYTES])
     }
 }
 

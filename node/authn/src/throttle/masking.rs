@@ -202,9 +202,7 @@ impl Throttle {
 }
 
 pub(super) fn format_mask(digest: &NameDigest) -> String {
-    let bytes = digest.iter().take(MASK_BYTES);
-    let hex: String = bytes.map(|byte| format!("{byte:02x}")).collect();
-    format!("{MASK_PREFIX}{hex}")
+    format!("{MASK_PREFIX}{}", hex::encode(&digest[..MASK_BYTES]))
 }
 
 /// Returns whether a string has the format of a mask.

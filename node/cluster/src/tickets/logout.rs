@@ -132,7 +132,6 @@ impl Tickets {
         hasher.update(ticket.as_bytes());
         let mut id = [0_u8; REQUEST_ID_BYTES];
         hasher.finalize_xof().fill(&mut id);
-        let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        format!("LR-1-{digits}")
+        format!("LR-1-{}", hex::encode(id))
     }
 }

@@ -1,7 +1,5 @@
 //! Authenticator data (WebAuthn Level 3, section 6.1).
 
-use std::fmt::Write as _;
-
 use aws_lc_rs::digest::{SHA256, digest};
 
 use super::cbor::CborReader;
@@ -104,13 +102,7 @@ impl<'a> AuthenticatorData<'a> {
 }
 
 fn format_uuid(bytes: &[u8; 16]) -> String {
-    let mut text = String::with_capacity(36);
-    for (index, byte) in bytes.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    [0..4, 4..6, 6..8, 8..10, 10..16]
+        .map(|group| hex::encode(&bytes[group]))
+        .join("-")
 }

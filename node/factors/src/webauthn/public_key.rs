@@ -93,10 +93,7 @@ mod tests {
     const Y: &str = "4fe342e2fe1a7f9b8ee7eb4a7c0f9e162bce33576b315ececbb6406837bf51f5";
 
     fn is_valid_key(hexadecimal: &str) -> bool {
-        let bytes: Vec<u8> = (0..hexadecimal.len())
-            .step_by(2)
-            .map(|i| u8::from_str_radix(&hexadecimal[i..i + 2], 16).unwrap())
-            .collect();
+        let bytes = hex::decode(hexadecimal).unwrap();
         parse(&mut CborReader::new(&bytes).unwrap()).is_ok()
     }
 

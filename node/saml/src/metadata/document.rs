@@ -277,11 +277,7 @@ impl MetadataVersion {
         let issued = publication.map(|info| parse_time_attribute(info, "creationInstant"));
         let digest = digest(&SHA256, text);
         Ok(Self {
-            digest: digest
-                .as_ref()
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect(),
+            digest: hex::encode(digest),
             issued_at: issued.transpose()?.flatten(),
             valid_until: validity.valid_until,
         })

@@ -179,9 +179,7 @@ impl IdentifierContext<'_> {
                 let mut context = digest::Context::new(&digest::SHA256);
                 context.update(source.as_bytes());
                 context.update(self.generator()?.salt.as_bytes());
-                let digest = context.finish();
-                let digits = digest.as_ref().iter().map(|byte| format!("{byte:02x}"));
-                self.add_scope(&digits.collect::<String>())
+                self.add_scope(&hex::encode(context.finish()))
             }
         }
     }
