@@ -86,7 +86,8 @@ impl Collector {
     pub(super) fn frame(&self, sequence: u32, json: &str) -> Vec<u8> {
         let data = format!("[meta sequenceId=\"{sequence}\"]");
         let event: Value = serde_json::from_str(json).unwrap_or_default();
-        let message = format_rfc5424(&self.host, &data, action_and_time(&event), json);
+        let (action, when) = action_and_time(&event);
+        let message = format_rfc5424(&self.host, &data, action, when, json);
         format!("{} {message}", message.len()).into_bytes()
     }
 }

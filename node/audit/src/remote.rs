@@ -87,7 +87,8 @@ impl RemoteSink {
         collector: Collector,
         capacity: usize,
         gauge: IntGauge,
-        (spool, spooled): (Option<PathBuf>, &[String]),
+        spool: Option<PathBuf>,
+        spooled: &[String],
     ) -> io::Result<Self> {
         let queue = Arc::new(SendQueue {
             state: Mutex::default(),

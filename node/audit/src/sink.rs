@@ -110,7 +110,7 @@ impl AuditSink {
                 }
                 _ => Vec::new(),
             };
-            let remote = RemoteSink::start(collector, config.queue, gauge, (spool, &spooled))?;
+            let remote = RemoteSink::start(collector, config.queue, gauge, spool, &spooled)?;
             return Ok(Self::Remote(remote));
         }
         let mut syslog = DatagramSyslog {
@@ -240,7 +240,8 @@ fn tcp_collector(config: &castor_config::AuditConfig, host: &str) -> Option<Coll
 pub(super) fn format_rfc5424(
     host: &str,
     data: &str,
-    (action, when): (&str, jiff::Timestamp),
+    action: &str,
+    when: jiff::Timestamp,
     json: &str,
 ) -> String {
     let pid = std::process::id();
@@ -293,7 +294,7 @@ impl DatagramSyslog {
     fn format_message(&self, action: &str, json: &str, when: jiff::Timestamp) -> String {
         match &self.target {
             SyslogTarget::Udp(_) | SyslogTarget::Tcp(_) | SyslogTarget::Tls(_) => {
-                format_rfc5424(&self.host, "-", (action, when), json)
+                format_rfc5424(&self.host, "-", action, when, json)
             }
             SyslogTarget::Unix(_) => {
                 let pid = std::process::id();

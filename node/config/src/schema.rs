@@ -357,7 +357,8 @@ pub fn spec<T: SettingValue>(
     doc: &[&str],
     default: &'static str,
     range: Option<(&'static str, &'static str)>,
-    (reload_behavior, shareable): (ReloadBehavior, bool),
+    reload_behavior: ReloadBehavior,
+    shareable: bool,
 ) -> SettingSpec {
     let default_toml =
         (!default.is_empty() || T::EMPTY_IS_A_VALUE).then(|| T::text_to_toml(default));
@@ -454,14 +455,17 @@ macro_rules! section {
     (@adopt Reload, $old:expr, $new:expr) => { $old = $new.clone() };
     (@adopt Shared, $old:expr, $new:expr) => { $old = $new.clone() };
     (@adopt Restart, $old:expr, $new:expr) => {};
-    (@change Restart) => { ($crate::schema::ReloadBehavior::Restart, false) };
-    (@change Reload) => { ($crate::schema::ReloadBehavior::Reload, false) };
-    (@change Shared) => { ($crate::schema::ReloadBehavior::Reload, true) };
+    (@change Restart) => { $crate::schema::ReloadBehavior::Restart };
+    (@change Reload) => { $crate::schema::ReloadBehavior::Reload };
+    (@change Shared) => { $crate::schema::ReloadBehavior::Reload };
+    (@shareable Shared) => { true };
+    (@shareable $change:ident) => { false };
     (@spec $name:literal, $key:ident, [$($kdoc:literal),+], $Type:ty, $default:literal,
         [], $change:ident) => {
         $crate::schema::spec::<$Type>(
             $name, stringify!($key), &[$($kdoc),+], $default, None,
             $crate::schema::section!(@change $change),
+            $crate::schema::section!(@shareable $change),
         )
     };
     (@spec $name:literal, $key:ident, [$($kdoc:literal),+], $Type:ty, $default:literal,
@@ -469,6 +473,7 @@ macro_rules! section {
         $crate::schema::spec::<$Type>(
             $name, stringify!($key), &[$($kdoc),+], $default, Some(($low, $high)),
             $crate::schema::section!(@change $change),
+            $crate::schema::section!(@shareable $change),
         )
     };
 }

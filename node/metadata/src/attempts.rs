@@ -195,7 +195,8 @@ impl FetchAttempts {
     /// Records the result of an attempt.
     pub(crate) fn finish(
         &self,
-        (source, url): (String, &str),
+        source: String,
+        url: &str,
         outcome: Result<FetchOutcome, FetchFailure>,
         now: Timestamp,
     ) {
@@ -333,7 +334,7 @@ mod tests {
             let (attempts, now) = (FetchAttempts::default(), minute(0));
             let started = (0..700).map(|name| name.to_string()).filter(|url| {
                 let decision = attempts.begin(url, schedule(0, true), now);
-                attempts.finish((URL.to_owned(), url), Ok(outcome), now);
+                attempts.finish(URL.to_owned(), url, Ok(outcome), now);
                 matches!(decision, FetchDecision::Start(_))
             });
             assert_eq!(started.count(), limit);
@@ -350,9 +351,9 @@ mod tests {
             reason: "it is older than the last one".to_owned(),
             is_rejected: true,
         };
-        attempts.finish((URL.to_owned(), "wiki"), Err(rejection), minute(0));
+        attempts.finish(URL.to_owned(), "wiki", Err(rejection), minute(0));
         for (url, problems) in [("shop", 1), ("wiki", 0)] {
-            attempts.finish((URL.to_owned(), url), Ok(FetchOutcome::Fetched), minute(1));
+            attempts.finish(URL.to_owned(), url, Ok(FetchOutcome::Fetched), minute(1));
             assert_eq!(attempts.problems().len(), problems, "{url}");
         }
     }
@@ -363,7 +364,7 @@ mod tests {
         for (at, problems) in [(0, 0), (59, 0), (60, 1)] {
             let failure =
                 FetchFailure::from(FetchError::Status(http::StatusCode::SERVICE_UNAVAILABLE));
-            attempts.finish((URL.to_owned(), URL), Err(failure), minute(at));
+            attempts.finish(URL.to_owned(), URL, Err(failure), minute(at));
             assert_eq!(attempts.report().len(), 1);
             assert_eq!(attempts.problems().len(), problems, "{at}");
         }

@@ -167,7 +167,8 @@ pub(crate) type DocumentContents = Vec<(String, String)>;
 impl CachedMetadata {
     /// Builds the header and the documents for metadata that was just fetched.
     pub(crate) fn build(
-        (feed, url): (String, &str),
+        feed: String,
+        url: &str,
         validated: ValidatedMetadata,
         validators: CacheValidators,
         now: Timestamp,
@@ -365,7 +366,8 @@ mod tests {
     fn cache_entry(text: &[u8], at_s: i64) -> (CachedMetadata, DocumentContents) {
         let now = Timestamp::from_second(at_s).unwrap();
         CachedMetadata::build(
-            ("feed".to_owned(), URL),
+            "feed".to_owned(),
+            URL,
             validated(text),
             CacheValidators::default(),
             now,

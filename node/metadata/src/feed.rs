@@ -215,7 +215,8 @@ impl MetadataFeed {
     /// storage. Returns `None` for an MDQ response without the requested SP.
     pub(crate) fn validate(
         &self,
-        (url, text): (&str, &[u8]),
+        url: &str,
+        text: &[u8],
         previous: Option<&MetadataVersion>,
         now: Timestamp,
     ) -> Result<Option<ValidatedMetadata>, FeedError> {

@@ -128,11 +128,11 @@ pub(crate) async fn read_post(
             _ => return Err("either SAMLRequest or SAMLResponse is required".to_owned()),
         };
         let relay_state = field("RelayState")?;
-        let signature_fields = (field("SigAlg")?, field("Signature")?);
+        let (algorithm, value) = (field("SigAlg")?, field("Signature")?);
         let message = binding::post::decode(kind, text, relay_state);
         let message = message.map_err(|error| error.to_string())?;
         let signature =
-            binding::post::parse_signature(kind, &message, relay_state, signature_fields);
+            binding::post::parse_signature(kind, &message, relay_state, algorithm, value);
         Ok(RedirectMessage {
             kind,
             relay_state: relay_state.map(str::to_owned),

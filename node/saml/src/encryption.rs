@@ -187,7 +187,7 @@ pub fn encrypt(
     let transport = recipient
         .transport
         .ok_or(EncryptionError::UnsupportedTransport)?;
-    let encrypted = encrypt_with_new_key(assertion, (&recipient.certificate, transport), cipher);
+    let encrypted = encrypt_with_new_key(assertion, &recipient.certificate, transport, cipher);
     let (key, content) = encrypted.map_err(|_| EncryptionError::Crypto)?;
     Ok(CanonicalXml::write(
         ASSERTION,
@@ -235,7 +235,8 @@ fn write_cipher_data(value: &[u8], writer: &mut XmlWriter) {
 /// Returns the encrypted content key and the encrypted assertion.
 fn encrypt_with_new_key(
     assertion: &CanonicalXml,
-    (recipient, transport): (&Certificate, KeyTransport),
+    recipient: &Certificate,
+    transport: KeyTransport,
     cipher: AssertionCipher,
 ) -> Result<(Vec<u8>, Vec<u8>), Unspecified> {
     let mut key = Zeroizing::new(vec![0; cipher.key_len()]);

@@ -479,11 +479,11 @@ impl TestPki {
     }
 
     /// Writes a self-signed certificate for `name`, valid in the given years, and its key.
-    fn issue(&self, name: &str, years: (i32, i32)) -> (PathBuf, PathBuf) {
+    fn issue(&self, name: &str, years: std::ops::Range<i32>) -> (PathBuf, PathBuf) {
         let key = rcgen::KeyPair::generate().unwrap();
         let mut params = rcgen::CertificateParams::new(vec![name.to_owned()]).unwrap();
-        params.not_before = rcgen::date_time_ymd(years.0, 1, 1);
-        params.not_after = rcgen::date_time_ymd(years.1, 1, 1);
+        params.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+        params.not_after = rcgen::date_time_ymd(years.end, 1, 1);
         let certificate = params.self_signed(&key).unwrap();
         let path = |extension: &str| self.dir.path().join(format!("{name}.{extension}"));
         std::fs::write(path("pem"), certificate.pem()).unwrap();
@@ -502,10 +502,10 @@ fn load(pair: &(PathBuf, PathBuf)) -> Result<tls::TlsIdentity, String> {
 #[test]
 fn certificate_errors_are_one_line_with_remedy() {
     let pki = TestPki::new();
-    let good = pki.issue("good", (2026, 2030));
-    let other = pki.issue("other", (2026, 2030));
-    let old = pki.issue("old", (2020, 2021));
-    let future = pki.issue("future", (2029, 2030));
+    let good = pki.issue("good", 2026..2030);
+    let other = pki.issue("other", 2026..2030);
+    let old = pki.issue("old", 2020..2021);
+    let future = pki.issue("future", 2029..2030);
     let junk = pki.dir.path().join("junk");
     std::fs::write(&junk, "junk").unwrap();
     load(&good).unwrap();
@@ -565,8 +565,8 @@ async fn tls_connect(
 #[tokio::test]
 async fn replaced_certificate_applies_only_to_new_connections() {
     let pki = TestPki::new();
-    let before = pki.issue("before.example", (2020, 2040));
-    let after = pki.issue("after.example", (2020, 2040));
+    let before = pki.issue("before.example", 2020..2040);
+    let after = pki.issue("after.example", 2020..2040);
     let acceptor = tls::TlsAcceptor::new(&load(&before).unwrap());
     let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
     let server = serve_on(&any, LIMITS, Some(acceptor.clone()));
@@ -591,7 +591,7 @@ async fn replaced_certificate_applies_only_to_new_connections() {
 #[tokio::test(start_paused = true)]
 async fn stalled_tls_handshake_hits_header_timeout() {
     let pki = TestPki::new();
-    let acceptor = tls::TlsAcceptor::new(&load(&pki.issue("a.example", (2020, 2040))).unwrap());
+    let acceptor = tls::TlsAcceptor::new(&load(&pki.issue("a.example", 2020..2040)).unwrap());
     let any = ListenAddress::Tcp(([127, 0, 0, 1], 0).into());
     let server = serve_on(&any, LIMITS, Some(acceptor));
     let mut stream = server.connect().await;

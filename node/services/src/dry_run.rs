@@ -132,7 +132,8 @@ impl fmt::Display for DryRunDenial {
 /// Simulates a login to a CAS service URL or a client's redirect URI.
 pub fn for_url(
     snapshot: &RegistrySnapshot,
-    (target, mapping): (DryRunUrl<'_>, &ClaimMapping),
+    target: DryRunUrl<'_>,
+    mapping: &ClaimMapping,
     user: Option<DryRunUser>,
     now: WallMs,
 ) -> DryRunResult {
@@ -145,12 +146,13 @@ pub fn for_url(
             .iter()
             .filter(|service| service.allows_redirect_uri(uri));
         if let Some(id) = clients.find_map(|service| service.client_id()) {
-            return for_client(snapshot, (id, mapping), user, now);
+            return for_client(snapshot, id, mapping, user, now);
         }
     }
     build_result(
         snapshot,
-        (target.url, ServiceProtocol::Cas),
+        target.url,
+        ServiceProtocol::Cas,
         definition,
         user,
         now,
@@ -161,7 +163,8 @@ pub fn for_url(
 /// that has it.
 pub fn for_sp(
     snapshot: &RegistrySnapshot,
-    (entity_id, node_result): (&str, SamlPreview),
+    entity_id: &str,
+    node_result: SamlPreview,
     user: Option<DryRunUser>,
     now: WallMs,
 ) -> DryRunResult {
@@ -170,7 +173,8 @@ pub fn for_sp(
         .cloned();
     let mut result = build_result(
         snapshot,
-        (entity_id, ServiceProtocol::Saml),
+        entity_id,
+        ServiceProtocol::Saml,
         definition,
         user,
         now,
@@ -202,7 +206,8 @@ pub fn for_sp(
 /// Simulates a login to an OIDC or OAuth 2 client that requests all of its scopes.
 pub fn for_client(
     snapshot: &RegistrySnapshot,
-    (client_id, mapping): (&str, &ClaimMapping),
+    client_id: &str,
+    mapping: &ClaimMapping,
     user: Option<DryRunUser>,
     now: WallMs,
 ) -> DryRunResult {
@@ -255,7 +260,8 @@ pub fn for_client(
 
 fn build_result(
     snapshot: &RegistrySnapshot,
-    (name, protocol): (&str, ServiceProtocol),
+    name: &str,
+    protocol: ServiceProtocol,
     definition: Result<Arc<RegisteredService>, ServiceLookupError>,
     user: Option<DryRunUser>,
     now: WallMs,

@@ -65,7 +65,7 @@ fn read_stream(text: &str) -> Result<Vec<JsonNode>, JsonError> {
         match event {
             Event::StreamEnd => return Ok(documents),
             Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
-            event => documents.push(reader.read_node((event, line), 0)?),
+            event => documents.push(reader.read_node(event, line, 0)?),
         }
     }
 }
@@ -103,7 +103,8 @@ impl<'a> YamlReader<'a> {
     /// Reads the value that starts with `event`.
     fn read_node(
         &mut self,
-        (event, line): (Event<'a>, u32),
+        event: Event<'a>,
+        line: u32,
         depth: usize,
     ) -> Result<JsonNode, JsonError> {
         if depth > MAX_DEPTH {
@@ -125,7 +126,7 @@ impl<'a> YamlReader<'a> {
                 loop {
                     match self.next_event()? {
                         (Event::SequenceEnd, _) => break JsonValue::Array(items),
-                        item => items.push(self.read_node(item, depth + 1)?),
+                        (event, line) => items.push(self.read_node(event, line, depth + 1)?),
                     }
                 }
             }
@@ -152,8 +153,8 @@ impl<'a> YamlReader<'a> {
                 (Event::Scalar(key, _, _, None), line) if key != "<<" => (key.into_owned(), line),
                 (_, line) => return Err(syntax_error(line, "is not a plain key")),
             };
-            let value = self.next_event()?;
-            let node = self.read_node(value, depth + 1)?;
+            let (event, value_line) = self.next_event()?;
+            let node = self.read_node(event, value_line, depth + 1)?;
             let previous = members.iter().position(|member| member.key == key);
             let is_duplicate = previous.map(|index| members.remove(index)).is_some();
             members.push(JsonMember {

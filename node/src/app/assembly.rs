@@ -74,7 +74,8 @@ impl Assembly {
         );
         let file_checks = deprovisioning::spawn(
             &inputs.users,
-            (operators.clone(), routers.sso.factors.clone()),
+            operators.clone(),
+            routers.sso.factors.clone(),
             handle,
         );
         let doctor = tokio::spawn(shared.doctor.clone().run_publisher());

@@ -126,9 +126,9 @@ impl NodeComponents {
             rng,
             ..
         } = base;
-        let replica = (&handle, present.as_ref());
-        let started =
-            stored.map(|stored| documents::start(stored, replica, inputs, &rng, &metrics));
+        let started = stored.map(|stored| {
+            documents::start(stored, &handle, present.as_ref(), inputs, &rng, &metrics)
+        });
         let (queries, documents) = started.transpose()?.unzip();
         let live = LiveConfig::from_loaded(inputs.loaded.clone());
         if let Some(documents) = &documents {
@@ -163,7 +163,7 @@ impl NodeComponents {
             builders: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
         let deps = key_manager_deps(&handle, &live, &rng, documents.as_ref());
-        let record = |_| open_recorder(inputs, &live, &audit, (&handle, &metrics));
+        let record = |_| open_recorder(inputs, &live, &audit, &handle, &metrics);
         Ok(Self {
             voters: open_voters(base.voter_file, documents.as_ref(), &live),
             recorder: documents.as_ref().map(record).transpose()?,
@@ -171,7 +171,7 @@ impl NodeComponents {
             snapshots: SessionSnapshots::new(&live.load(), handle.clone(), rng.clone()),
             accounts: AccountSources::new(inputs, &outbound, registry)?,
             upstreams: upstreams?,
-            doctor: build_doctor(&live, queries.as_ref(), inputs, (&handle, &metrics)),
+            doctor: build_doctor(&live, queries.as_ref(), inputs, &handle, &metrics),
             config: live,
             handle,
             network: present,
@@ -224,7 +224,8 @@ fn open_recorder(
     inputs: &NodeInputs,
     live: &LiveConfig,
     audit: &Audit,
-    (handle, metrics): (&ReplicationHandle, &Metrics),
+    handle: &ReplicationHandle,
+    metrics: &Metrics,
 ) -> Result<PeakRecorder, AppError> {
     let deps = capacity::PeakRecorderParts {
         handle: handle.clone(),
@@ -239,7 +240,8 @@ fn build_doctor(
     live: &LiveConfig,
     queries: Option<&PeerQueries>,
     inputs: &NodeInputs,
-    (handle, metrics): (&ReplicationHandle, &Metrics),
+    handle: &ReplicationHandle,
+    metrics: &Metrics,
 ) -> Doctor {
     let doctor = Doctor::new(live, handle, &metrics.degraded).with_services(&inputs.services);
     match queries {

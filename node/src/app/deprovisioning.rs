@@ -29,7 +29,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Starts the task that watches the users file.
 pub(super) fn spawn(
     users: &Arc<FileAuthenticator>,
-    (admin, factors): (Admin, Option<MfaManager>),
+    admin: Admin,
+    factors: Option<MfaManager>,
     handle: &ReplicationHandle,
 ) -> JoinHandle<()> {
     let (users, mut progress, handle) = (Arc::clone(users), handle.progress(), handle.clone());

@@ -119,7 +119,8 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
 /// Fails if a metric is already registered.
 pub(super) fn start(
     stored: LocalDocuments,
-    (handle, present): (&ReplicationHandle, Option<&Arc<NetworkHandle>>),
+    handle: &ReplicationHandle,
+    present: Option<&Arc<NetworkHandle>>,
     inputs: &NodeInputs,
     rng: &Rng,
     metrics: &Metrics,

@@ -112,7 +112,7 @@ impl Routers {
         });
         let console = Console::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let guarded = |access| operator_router((&admin, &actuator), shared, access);
+        let guarded = |access| operator_router(&admin, &actuator, shared, access);
         let over_tcp = guarded(AdminAccess::over_tcp(config.ops.token.as_ref()));
         let account = AccountSite::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
@@ -151,7 +151,8 @@ fn with_protocols(sso: Sso, shared: &NodeComponents) -> Arc<Sso> {
 
 /// Returns the operator endpoints, guarded by `access`.
 fn operator_router(
-    (admin, actuator): (&Admin, &Actuator),
+    admin: &Admin,
+    actuator: &Actuator,
     shared: &NodeComponents,
     access: AdminAccess,
 ) -> Router {

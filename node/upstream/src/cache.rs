@@ -97,7 +97,8 @@ impl<T> FetchCache<T> {
     /// Cancel safe: a dropped fetch is recorded as a failure.
     pub(crate) async fn get(
         &self,
-        (freshness, now): (Freshness, Timestamp),
+        freshness: Freshness,
+        now: Timestamp,
         fetch: impl Future<Output = Result<T, UpstreamError>>,
     ) -> Result<Arc<T>, UpstreamError> {
         if let Some((value, _)) = self.cached()
@@ -153,7 +154,7 @@ mod tests {
                 count.set(count.get() + 1);
                 succeeds.then(|| count.get()).ok_or_else(timeout_error)
             };
-            let result = cache.get((freshness, Timestamp::UNIX_EPOCH), fetch).await;
+            let result = cache.get(freshness, Timestamp::UNIX_EPOCH, fetch).await;
             result.ok().map(|value| *value)
         };
         assert_eq!(get(Freshness::Any, false).await, None);

@@ -107,7 +107,7 @@ impl OidcUpstream {
         freshness: Freshness,
     ) -> Result<Arc<OidcMetadata>, UpstreamError> {
         self.metadata
-            .get((freshness, context.now), self.fetch(context))
+            .get(freshness, context.now, self.fetch(context))
             .await
     }
 

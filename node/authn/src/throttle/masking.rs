@@ -107,18 +107,9 @@ impl Throttle {
         }
     }
 
-    /// Like `loggable_name`, but queries all sources for a name that this node does not know. It
-    /// does not stop at the first match, to keep the timing uniform.
-    #[boxed]
-    pub async fn loggable_name_with_lookup(&self, name: &str) -> String {
-        if self.user_exists(name).await {
-            name.to_owned()
-        } else {
-            self.mask(name)
-        }
-    }
-
     /// Returns whether a source has this name. Returns false if that cannot be determined now.
+    ///
+    /// *Security*: the duration reveals the result, so use this only for authenticated operators.
     #[boxed]
     pub async fn user_exists(&self, name: &str) -> bool {
         let config = self.0.config.load_full();

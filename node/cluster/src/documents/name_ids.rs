@@ -115,7 +115,8 @@ impl Documents {
     #[boxed]
     pub async fn import_name_ids(
         &self,
-        (action, entries): (NameIdAction, Vec<ImportedNameId>),
+        action: NameIdAction,
+        entries: Vec<ImportedNameId>,
         dry_run: bool,
         author: &str,
     ) -> Result<usize, DocumentChangeError> {

@@ -35,7 +35,7 @@ use castor_util::clock::{Rng, timer_now};
 use file::{SnapshotHeader, SnapshotReader};
 
 /// The gossip prefix of the shutdown request. Its value lists the incarnations to stop.
-const ALL: &str = "stop-all";
+const SHUTDOWN_PREFIX: &str = "stop-all";
 /// The gossip prefix of a node's current step and stop id.
 const STEP_PREFIX: &str = "stop-step";
 /// How long nodes may take to close, in addition to `cluster.drain_timeout`.
@@ -142,7 +142,7 @@ impl SessionSnapshots {
             .iter()
             .map(|member| member.incarnation.to_string())
             .collect();
-        self.publish_sealed(ALL, &list.join(" "))?;
+        self.publish_sealed(SHUTDOWN_PREFIX, &list.join(" "))?;
         Ok(members.into_iter().map(|member| member.node).collect())
     }
 
@@ -172,7 +172,7 @@ impl SessionSnapshots {
             return false;
         };
         let me = status.me.incarnation.to_string();
-        let values = self.read_sealed(&self.handle.notes(), ALL);
+        let values = self.read_sealed(&self.handle.notes(), SHUTDOWN_PREFIX);
         values
             .values()
             .any(|list| list.split(' ').any(|incarnation| incarnation == me))
@@ -215,7 +215,8 @@ impl SessionSnapshots {
         self.barrier(
             &participants,
             participants.len(),
-            (SnapshotStep::Closed, &stop_id),
+            SnapshotStep::Closed,
+            &stop_id,
             self.drain_timeout + CLOSE_TIMEOUT,
         )
         .await
@@ -236,7 +237,8 @@ impl SessionSnapshots {
         self.barrier(
             &participants,
             participants.len(),
-            (SnapshotStep::Written, &stop_id),
+            SnapshotStep::Written,
+            &stop_id,
             WRITE_TIMEOUT,
         )
         .await
@@ -247,7 +249,8 @@ impl SessionSnapshots {
             .barrier(
                 &participants,
                 participants.len(),
-                (SnapshotStep::Committed, &stop_id),
+                SnapshotStep::Committed,
+                &stop_id,
                 COMMIT_LINGER,
             )
             .await;
@@ -308,7 +311,8 @@ impl SessionSnapshots {
             self.barrier(
                 &members,
                 majority,
-                (SnapshotStep::Restarted, &stop_id),
+                SnapshotStep::Restarted,
+                &stop_id,
                 self.restore_timeout,
             )
             .await
@@ -319,7 +323,8 @@ impl SessionSnapshots {
                 .barrier(
                     &members,
                     members.len(),
-                    (SnapshotStep::Restarted, &stop_id),
+                    SnapshotStep::Restarted,
+                    &stop_id,
                     DISCOVERY_TIMEOUT,
                 )
                 .await;
@@ -345,7 +350,7 @@ impl SessionSnapshots {
         std::fs::File::open(consumed_path.parent().unwrap_or(consumed_path))?.sync_all()?;
         tokio::select! {
             biased;
-            result = self.barrier(&members, majority, (SnapshotStep::Consumed, &stop_id), self.restore_timeout) => {
+            result = self.barrier(&members, majority, SnapshotStep::Consumed, &stop_id, self.restore_timeout) => {
                 result.context("too few of the stopped nodes are resuming their sessions")?;
             }
             // The peers were faster, and this node has already bootstrapped from them.
@@ -393,10 +398,11 @@ impl SessionSnapshots {
         &self,
         members: &[Member],
         required: usize,
-        step: (SnapshotStep, &str),
+        step: SnapshotStep,
+        stop_id: &str,
         limit: Duration,
     ) -> anyhow::Result<()> {
-        self.publish_sealed(STEP_PREFIX, &format!("{} {}", step.0.as_str(), step.1))?;
+        self.publish_sealed(STEP_PREFIX, &format!("{} {stop_id}", step.as_str()))?;
         let others: BTreeSet<&NodeName> = members
             .iter()
             .map(|member| &member.node)
@@ -409,7 +415,7 @@ impl SessionSnapshots {
             let has_reached = |node: &&&NodeName| {
                 steps
                     .get(**node)
-                    .is_some_and(|(peer_step, stop_id)| *peer_step >= step.0 && stop_id == step.1)
+                    .is_some_and(|(peer_step, peer_id)| *peer_step >= step && peer_id == stop_id)
             };
             let reached = others.iter().filter(has_reached).count() + 1;
             if reached >= required {

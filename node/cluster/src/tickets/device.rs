@@ -85,7 +85,7 @@ impl Replica {
         };
         let decision_ticket = self.store_state(state, lifetime).await?;
         let texts = vec![decision_ticket.as_str().to_owned(), payload];
-        self.store_replicated((id, key.id().0), client, texts, lifetime)
+        self.store_replicated(id, key.id().0, client, texts, lifetime)
             .await?;
         Ok(Some(decision_ticket))
     }
@@ -146,7 +146,7 @@ impl Replica {
             .ok_or(TicketError::Unavailable)?;
         match decision {
             DeviceDecision::Approved(text) => {
-                self.store_replicated((id, key), client, vec![text], lifetime)
+                self.store_replicated(id, key, client, vec![text], lifetime)
                     .await?;
             }
             DeviceDecision::Denied => {
@@ -177,7 +177,8 @@ impl Replica {
 
     async fn store_replicated(
         &self,
-        (id, key_id): (TicketId, u32),
+        id: TicketId,
+        key_id: u32,
         client: &str,
         texts: Vec<String>,
         lifetime: Duration,

@@ -94,7 +94,7 @@ pub(crate) fn find_by_url(
     };
     let now = Clock::system().wall_ms();
     let names = claim_mapping(&config.oidc);
-    Ok(dry_run::for_url(&snapshot, (address, &names), user, now))
+    Ok(dry_run::for_url(&snapshot, address, &names, user, now))
 }
 
 /// Finds the definition for a SAML 2 SP, and evaluates it for `user`.
@@ -123,7 +123,7 @@ pub(crate) fn find_by_entity_id(
             )),
         }
     }
-    let mut result = dry_run::for_sp(&snapshot, (entity_id, identity), user, clock.wall_ms());
+    let mut result = dry_run::for_sp(&snapshot, entity_id, identity, user, clock.wall_ms());
     let service = result.definition.as_ref().ok();
     result.metadata_error = service
         .and_then(|item| castor_metadata::check_metadata(item, entity_id, clock.timestamp()));
@@ -407,7 +407,8 @@ mod tests {
         };
         let result = dry_run::for_sp(
             &snapshot,
-            ("urn:mace:wiki", SamlPreview::default()),
+            "urn:mace:wiki",
+            SamlPreview::default(),
             Some(user),
             0,
         );
@@ -417,12 +418,7 @@ mod tests {
                 .unwrap()
                 .starts_with("lee is refused")
         );
-        let result = dry_run::for_sp(
-            &snapshot,
-            ("urn:mace:other", SamlPreview::default()),
-            None,
-            0,
-        );
+        let result = dry_run::for_sp(&snapshot, "urn:mace:other", SamlPreview::default(), None, 0);
         assert_eq!(
             refusal_reason(&result).unwrap(),
             "refused: no service definition matches"

@@ -27,7 +27,8 @@ const MAX_VALIDATOR_BYTES: usize = 256;
 /// Sends a GET request that is conditional on `validators`.
 pub(super) async fn download(
     outbound: &OutboundClient,
-    (feed, url): (&MetadataFeed, &str),
+    feed: &MetadataFeed,
+    url: &str,
     validators: &CacheValidators,
 ) -> Result<OutboundResponse, FetchError> {
     let request = OutboundRequest {

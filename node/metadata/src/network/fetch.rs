@@ -40,8 +40,7 @@ impl MetadataFetcher {
         let (feed, url, started) = (&job.feed, &*job.url, clock::timer_now());
         let cached = self.complete_entry(job, now).await;
         let conditions = cached.as_ref().map(|entry| entry.validators.clone());
-        let response =
-            download(&self.outbound, (feed, url), &conditions.unwrap_or_default()).await?;
+        let response = download(&self.outbound, feed, url, &conditions.unwrap_or_default()).await?;
         let now = add_elapsed(now, started.elapsed());
         let previous = self.cached_entry(feed, url);
         let (status, is_new) = (response.status, previous.is_none());
@@ -152,11 +151,11 @@ impl FetchJob {
             if gzip_len.is_some() {
                 text = gunzip(&text, max_body_bytes(feed))?.into();
             }
-            let validated = feed.validate((url, &text), version.as_ref(), now)?;
+            let validated = feed.validate(url, &text, version.as_ref(), now)?;
             drop(text);
             Ok(validated.map(|validated| {
                 let (entry, contents) =
-                    CachedMetadata::build((feed.key(), url), validated, validators, now);
+                    CachedMetadata::build(feed.key(), url, validated, validators, now);
                 entry.replacement_changes(contents, &documents.versions().read())
             }))
         })

@@ -323,10 +323,13 @@ impl MetadataResolver {
             let (url, why) = (&job.url, &failure.reason);
             tracing::warn!(url, why, "SAML metadata was not fetched");
         }
-        let target = (job.feed.source.to_string(), &*job.url);
-        self.0
-            .attempts
-            .finish(target, outcome, add_elapsed(now, started.elapsed()));
+        let source = job.feed.source.to_string();
+        self.0.attempts.finish(
+            source,
+            &job.url,
+            outcome,
+            add_elapsed(now, started.elapsed()),
+        );
     }
 }
 

@@ -218,7 +218,7 @@ impl FederationSource {
             _ => {}
         }
         let parsed =
-            spawn_blocking(move || find_entity(&response.body, (signers.as_deref(), now), &id));
+            spawn_blocking(move || find_entity(&response.body, signers.as_deref(), now, &id));
         let parsed = parsed.await.map_err(|error| error.to_string())?;
         Ok(parsed.map_err(|error| error.to_string()))
     }

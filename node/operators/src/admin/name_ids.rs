@@ -72,7 +72,7 @@ impl Admin {
         } else {
             NameIdAction::Import
         };
-        let changed = documents.import_name_ids((operation, names), dry_run, &actor.name);
+        let changed = documents.import_name_ids(operation, names, dry_run, &actor.name);
         let changed = changed.await?;
         if !dry_run && changed > 0 {
             let verb = if remove { "removed" } else { "taken over" };

@@ -55,7 +55,8 @@ pub fn parse_signature(
     kind: SamlMessageKind,
     message: &[u8],
     relay_state: Option<&str>,
-    (algorithm, value): (Option<&str>, Option<&str>),
+    algorithm: Option<&str>,
+    value: Option<&str>,
 ) -> Result<Option<DetachedSignature>, BindingError> {
     let (algorithm, value) = match (algorithm, value) {
         (None | Some(""), None | Some("")) => return Ok(None),

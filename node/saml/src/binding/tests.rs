@@ -208,7 +208,8 @@ fn simple_sign_covers_message_and_relay_state() {
             SamlMessageKind::Request,
             message.as_bytes(),
             relay_state,
-            signature,
+            signature.0,
+            signature.1,
         );
         let verified = parse
             .unwrap()
@@ -216,15 +217,16 @@ fn simple_sign_covers_message_and_relay_state() {
             .verify(&certificates, Sha1Policy::Deny);
         assert_eq!(verified, expected, "{message} {relay_state:?}");
     }
-    let parse =
-        |signature| post::parse_signature(SamlMessageKind::Request, b"<x/>", None, signature);
-    assert_eq!(parse((None, None)), Ok(None));
+    let parse = |algorithm, value| {
+        post::parse_signature(SamlMessageKind::Request, b"<x/>", None, algorithm, value)
+    };
+    assert_eq!(parse(None, None), Ok(None));
     assert_eq!(
-        parse((signature.0, None)),
+        parse(signature.0, None),
         Err(BindingError::IncompleteSignature)
     );
     assert_eq!(
-        parse((signature.0, Some("?"))),
+        parse(signature.0, Some("?")),
         Err(BindingError::Encoding("Signature"))
     );
 }

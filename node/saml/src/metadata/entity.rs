@@ -15,7 +15,8 @@ use crate::xml::{Element, canonicalize};
 /// Fails if the metadata is rejected, or contains the entity twice.
 pub fn find_entity(
     text: &[u8],
-    (certificates, now): (Option<&[Certificate]>, Timestamp),
+    certificates: Option<&[Certificate]>,
+    now: Timestamp,
     id: &str,
 ) -> Result<Option<String>, MetadataError> {
     let trust = TrustPolicy {

@@ -423,7 +423,7 @@ impl RegisteredService {
     pub fn release(&self, principal: &User, service: &str) -> Option<ReleasedAttributes> {
         let principal = &self.factors.duo.apply_phantom_mode(self.id, principal);
         self.release
-            .release_to(principal, &self.username, (service, self.key()), None)
+            .release_to(principal, &self.username, service, self.key(), None)
     }
 
     /// Like `release`, for an SP whose metadata is known.
@@ -432,9 +432,14 @@ impl RegisteredService {
         principal: &User,
         provider: &RequestingSp<'_>,
     ) -> Option<ReleasedAttributes> {
-        let service = (&*provider.metadata.entity_id, self.key());
-        self.release
-            .release_to(principal, &self.username, service, Some(provider))
+        let service = &provider.metadata.entity_id;
+        self.release.release_to(
+            principal,
+            &self.username,
+            service,
+            self.key(),
+            Some(provider),
+        )
     }
 
     /// Returns the protocol that browsers use to log in to this service.

@@ -222,7 +222,7 @@ fn dry_run_without_metadata_denies_access() {
         factors: Config::defaults().unwrap().factors,
     };
     let no_metadata = castor_api::saml::SamlPreview::default();
-    let found = crate::dry_run::for_sp(&snapshot, (ENTITY_ID, no_metadata), Some(user), 0);
+    let found = crate::dry_run::for_sp(&snapshot, ENTITY_ID, no_metadata, Some(user), 0);
     let result = found.user.unwrap();
     assert!(result.denial.is_some() && result.released.is_none());
 }

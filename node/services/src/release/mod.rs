@@ -544,7 +544,8 @@ impl AttributeRelease {
         &self,
         principal: &User,
         username: &UsernameProvider,
-        (service, key): (&str, Option<&ServicePublicKey>),
+        service: &str,
+        key: Option<&ServicePublicKey>,
         provider: Option<&RequestingSp<'_>>,
     ) -> Option<ReleasedAttributes> {
         let depends_on_sp = self.depends_on_sp();

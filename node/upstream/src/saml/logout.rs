@@ -104,9 +104,14 @@ impl SamlUpstream {
             session_indexes: session.hint.iter().cloned().collect(),
             signed: false,
         };
-        let to = (endpoint.binding.as_str(), endpoint.location.as_str());
-        self.sign_and_encode(to, (SamlMessageKind::Request, request.write()), None)
-            .map(Some)
+        self.sign_and_encode(
+            &endpoint.binding,
+            &endpoint.location,
+            SamlMessageKind::Request,
+            request.write(),
+            None,
+        )
+        .map(Some)
     }
 
     pub(crate) async fn handle_logout_request(
@@ -186,8 +191,10 @@ impl SamlUpstream {
                 };
                 let relay_state = received.relay_state.as_deref();
                 self.sign_and_encode(
-                    (&endpoint.binding, to),
-                    (SamlMessageKind::Response, response.write()),
+                    &endpoint.binding,
+                    to,
+                    SamlMessageKind::Response,
+                    response.write(),
                     relay_state,
                 )
             });

@@ -113,7 +113,7 @@ impl IdpMetadataSource {
         // The cache keeps the error for operators.
         let _ = self
             .remote
-            .get((Freshness::Current, context.now), fetch)
+            .get(Freshness::Current, context.now, fetch)
             .await;
     }
 
@@ -188,7 +188,7 @@ impl IdpMetadataSource {
                 } else {
                     freshness
                 };
-                let current = cache.get((freshness, context.now), fetch);
+                let current = cache.get(freshness, context.now, fetch);
                 match cache.cached() {
                     None => current.await?,
                     Some((old, _)) => tokio::time::timeout(REFRESH_TIMEOUT, current)
@@ -196,7 +196,7 @@ impl IdpMetadataSource {
                         .unwrap_or(Ok(old))?,
                 }
             }
-            (None, _) => self.remote.get((freshness, context.now), fetch).await?,
+            (None, _) => self.remote.get(freshness, context.now, fetch).await?,
         };
         self.select(&metadata, entity, context.now)
     }

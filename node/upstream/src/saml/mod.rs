@@ -111,8 +111,10 @@ impl SamlUpstream {
     /// Signs a message and encodes it for the given binding.
     fn sign_and_encode(
         &self,
-        (binding, to): (&str, &str),
-        (kind, draft): (SamlMessageKind, CanonicalXml),
+        binding: &str,
+        to: &str,
+        kind: SamlMessageKind,
+        draft: CanonicalXml,
         relay_state: Option<&str>,
     ) -> Result<BrowserMessage, UpstreamError> {
         let key = self
@@ -170,10 +172,11 @@ impl SamlUpstream {
             }),
             signed: false,
         };
-        let to = (endpoint.binding.as_str(), endpoint.location.as_str());
         self.sign_and_encode(
-            to,
-            (SamlMessageKind::Request, message.write()),
+            &endpoint.binding,
+            &endpoint.location,
+            SamlMessageKind::Request,
+            message.write(),
             Some(&request.state),
         )
     }

@@ -192,7 +192,7 @@ fn load_copy(
     }
     let text = files::read_whole(Path::new(location), MAX_METADATA_BYTES as u64)
         .context(location.to_owned())?;
-    let descriptor = metadata::find_entity(&text, (signers.as_deref(), now), entity.id());
+    let descriptor = metadata::find_entity(&text, signers.as_deref(), now, entity.id());
     Ok(FederationCopy {
         source: location.to_owned(),
         is_verified: signers.is_some(),

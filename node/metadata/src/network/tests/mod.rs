@@ -483,7 +483,8 @@ async fn sps_remain_available_during_replication() {
         extract: None,
     };
     let (cached, contents) = CachedMetadata::build(
-        (feed.key(), &url),
+        feed.key(),
+        &url,
         validated,
         CacheValidators::default(),
         now(),

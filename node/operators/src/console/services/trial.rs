@@ -110,7 +110,8 @@ impl TrialForm {
                 });
                 let mut result = dry_run::for_sp(
                     &snapshot,
-                    (&entity_id, preview.unwrap_or_default()),
+                    &entity_id,
+                    preview.unwrap_or_default(),
                     user,
                     now,
                 );
@@ -134,10 +135,7 @@ impl TrialForm {
         if protocol.has_clients() {
             let user = self.resolve_user(request, url).await;
             return self.context_with(result_context(&dry_run::for_client(
-                &snapshot,
-                (url, &names),
-                user,
-                now,
+                &snapshot, url, &names, user, now,
             )));
         }
         let address = if url.contains("://") {
@@ -159,7 +157,7 @@ impl TrialForm {
                 url: &matchable,
                 normalized: plain.as_deref(),
             };
-            dry_run::for_url(&snapshot, (target, &names), user, now)
+            dry_run::for_url(&snapshot, target, &names, user, now)
         });
         self.context_with(
             job.await
