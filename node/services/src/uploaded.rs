@@ -152,7 +152,7 @@ pub fn is_dedicated_to(document: &Json, entity_id: &str) -> bool {
 /// Returns whether a definition's pattern matches an entity id.
 pub fn matches_entity(document: &Json, entity_id: &str) -> bool {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
-    let pattern = Pattern::compile(pattern, MatchMode::Full, true);
+    let pattern = Pattern::compile_for_urls(pattern, MatchMode::Full);
     let is_match = pattern.is_ok_and(|pattern| pattern.matches(entity_id) == Ok(true));
     is_match && document["matchingStrategy"].is_null()
 }

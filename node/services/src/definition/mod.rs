@@ -683,7 +683,7 @@ fn read_matcher(
         }
         strategy.finish(UnknownKeys::Reject);
     }
-    match Pattern::compile(service_id?, extent, true) {
+    match Pattern::compile_for_urls(service_id?, extent) {
         Ok(pattern) => Some(ServiceMatcher::Pattern(pattern)),
         Err(e) => {
             fields.error_at("serviceId", &e.to_string());

@@ -43,7 +43,7 @@ fn read_regex_policy(policy: &mut FieldReader<'_, '_>, service_id: &str) -> Prox
     if exact {
         return ProxyPolicy::Exact(source);
     }
-    match Pattern::compile(&source, MatchMode::Partial, true) {
+    match Pattern::compile_for_urls(&source, MatchMode::Partial) {
         Ok(pattern) => {
             let anchored = source.starts_with('^') || source.starts_with("\\A");
             if !anchored {

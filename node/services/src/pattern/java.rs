@@ -15,12 +15,25 @@ pub(super) struct TranslatedPattern {
     pub(super) superset: String,
 }
 
+/// Whether `(?s)` lets `.` match line ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DotAllFlag {
+    Honored,
+    Ignored,
+}
+
 /// Translates a Java pattern.
 ///
 /// If `partial` is set, `$` also matches before a final line break, as in Java's `find`.
-pub(super) fn translate(source: &str, partial: bool) -> Result<TranslatedPattern, PatternError> {
+pub(super) fn translate(
+    source: &str,
+    partial: bool,
+    dot_all_flag: DotAllFlag,
+) -> Result<TranslatedPattern, PatternError> {
     let mut translator = Translator {
         rest: source,
+        dot_all_flag,
+        dot_all: false,
         dollar_allows_newline: partial,
         out: String::with_capacity(source.len() + 16),
         superset: String::with_capacity(source.len() + 16),
@@ -68,13 +81,21 @@ enum ClassItem {
     Set,
 }
 
+struct OpenGroup {
+    /// For a lookaround, its start in `superset`, so that it can be removed there.
+    lookaround_start: Option<usize>,
+    /// The value of `dot_all` after the group.
+    dot_all_after: bool,
+}
+
 struct Translator<'a> {
     rest: &'a str,
     out: String,
     superset: String,
-    /// One entry per open group. For a lookaround, it holds the start in `superset`, so that the
-    /// group can be removed there.
-    groups: Vec<Option<usize>>,
+    groups: Vec<OpenGroup>,
+    dot_all_flag: DotAllFlag,
+    /// Whether `.` matches line ends at this position.
+    dot_all: bool,
     /// One entry per open class: whether it is negated.
     classes: Vec<bool>,
     /// The last item of the innermost class.
@@ -145,6 +166,7 @@ impl Translator<'_> {
             '[' => self.open_class()?,
             '(' => self.open_group()?,
             ')' => self.close_group()?,
+            '.' if self.dot_all => self.emit_str("(?s:.)"),
             '.' => self.emit_str(r"[^\n\r\x{85}\x{2028}\x{2029}]"),
             '$' => {
                 self.repeat = RepeatState::NotRepeatable;
@@ -183,7 +205,7 @@ impl Translator<'_> {
 
     fn open_group(&mut self) -> Result<(), PatternError> {
         let Some(spec) = self.rest.strip_prefix('?') else {
-            self.groups.push(None);
+            self.push_group(None);
             self.emit('(');
             return Ok(());
         };
@@ -193,13 +215,12 @@ impl Translator<'_> {
                 self.rest = rest;
                 self.out.push_str("(?");
                 self.out.push_str(kind);
-                self.groups
-                    .push((kind != ">").then_some(self.superset.len()));
+                self.push_group((kind != ">").then_some(self.superset.len()));
                 self.superset.push_str("(?:");
                 return Ok(());
             }
         }
-        self.groups.push(None);
+        self.push_group(None);
         self.emit('(');
         if spec.starts_with(':') || spec.starts_with('<') {
             return Ok(());
@@ -212,9 +233,32 @@ impl Translator<'_> {
         self.dollar_allows_newline &= !flags.contains('m');
         self.has_case_flag |= flags.contains('i');
         match flags.chars().find(|c| !matches!(c, 'i' | 's' | 'm' | '-')) {
-            None if !flags.is_empty() => Ok(()),
+            None if !flags.is_empty() => {
+                let is_scoped = spec[flags.len()..].starts_with(':');
+                self.apply_dot_all(&flags, is_scoped);
+                Ok(())
+            }
             Some(flag) => Err(PatternError::UnsupportedFlag(flag)),
             None => Err(PatternError::UnsupportedGroup),
+        }
+    }
+
+    fn push_group(&mut self, lookaround_start: Option<usize>) {
+        self.groups.push(OpenGroup {
+            lookaround_start,
+            dot_all_after: self.dot_all,
+        });
+    }
+
+    /// `(?s:…)` applies to its own content, and `(?s)` to the rest of the enclosing group.
+    fn apply_dot_all(&mut self, flags: &str, is_scoped: bool) {
+        if self.dot_all_flag == DotAllFlag::Ignored {
+            return;
+        }
+        let (enabled, disabled) = flags.split_once('-').unwrap_or((flags, ""));
+        self.dot_all = (self.dot_all || enabled.contains('s')) && !disabled.contains('s');
+        if !is_scoped && let Some(group) = self.groups.last_mut() {
+            group.dot_all_after = self.dot_all;
         }
     }
 
@@ -223,7 +267,8 @@ impl Translator<'_> {
             return Err(PatternError::UnopenedGroup);
         };
         self.emit(')');
-        if let Some(start) = group {
+        self.dot_all = group.dot_all_after;
+        if let Some(start) = group.lookaround_start {
             self.superset.truncate(start);
             self.superset.push_str("(?:)");
         }

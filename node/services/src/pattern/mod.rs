@@ -13,6 +13,7 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use anchored::AnchoredRegex;
+use java::DotAllFlag;
 
 pub use error::PatternError;
 pub use literals::LiteralSet;
@@ -104,10 +105,26 @@ impl Pattern {
     /// # Errors
     /// Names the construct that cannot be translated, or gives the compiler's message.
     pub fn compile(source: &str, mode: MatchMode, ignore_case: bool) -> Result<Self, PatternError> {
+        Self::build(source, mode, ignore_case, DotAllFlag::Honored)
+    }
+
+    /// Compiles a case-insensitive pattern for the URLs or ids of a service.
+    ///
+    /// *Security*: `.` never matches a line end here, even with `(?s)`. No legitimate URL has one.
+    pub(crate) fn compile_for_urls(source: &str, mode: MatchMode) -> Result<Self, PatternError> {
+        Self::build(source, mode, true, DotAllFlag::Ignored)
+    }
+
+    fn build(
+        source: &str,
+        mode: MatchMode,
+        ignore_case: bool,
+        dot_all_flag: DotAllFlag,
+    ) -> Result<Self, PatternError> {
         if source.len() > MAX_PATTERN_BYTES {
             return Err(PatternError::TooLong);
         }
-        let translated = java::translate(source, mode == MatchMode::Partial)?;
+        let translated = java::translate(source, mode == MatchMode::Partial, dot_all_flag)?;
         let anchor = |text: &str| match mode {
             MatchMode::Full => format!(r"\A(?:{text})\z"),
             MatchMode::Partial => text.to_owned(),

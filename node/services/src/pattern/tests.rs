@@ -163,6 +163,39 @@ fn errors_name_the_unsupported_construct() {
 }
 
 #[test]
+fn dot_all_flag_applies_until_its_group_ends() {
+    for (pattern, text, expected) in [
+        ("(?s)a.b", "a\nb", true),
+        ("(?is)a.b", "a\u{2028}b", true),
+        (".(?s).", "\n\n", false),
+        ("(?s:.).", "\na", true),
+        ("(?s:.).", "\n\n", false),
+        ("((?s).).", "\n\n", false),
+        ("(?s)(?i:a)(.).", "a\n\n", true),
+        ("(?s).(?-s).", "\n\r", false),
+        ("(?s)(?-s:.).", "a\n", true),
+        ("(?s)(?=.).", "\n", true),
+    ] {
+        let result = compile_full(pattern).matches(text);
+        assert_eq!(result, Ok(expected), "{pattern} on {text:?}");
+    }
+    let domain = Pattern::compile("(?s)@.*", MatchMode::Partial, false).unwrap();
+    assert_eq!(domain.remove_from("jane@a\nb").unwrap(), "jane");
+}
+
+#[test]
+fn dot_never_matches_line_end_in_service_url() {
+    let definition = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 1,
+        "name": "a", "serviceId": "(?s)https://a\\.edu/.*"}"#;
+    let service = crate::RegisteredService::parse(definition, &mut Default::default()).unwrap();
+    assert_eq!(service.matches("https://a.edu/x"), Ok(true));
+    for line_end in ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'] {
+        let url = format!("https://a.edu/{line_end}x");
+        assert_eq!(service.matches(&url), Ok(false), "{url:?}");
+    }
+}
+
+#[test]
 fn partial_and_case_sensitive_patterns() {
     let part = Pattern::compile("staff", MatchMode::Partial, false).unwrap();
     assert_eq!(part.matches("nonstaff"), Ok(true));
@@ -252,7 +285,7 @@ proptest! {
         pattern in "\\^?[ask:/.é]{0,4}(\\(\\?-i\\)k)?[ask\\[\\]^.]{0,4}(\\(b\\|c\\))?(\\.\\*|[a-c]\\+|\\?)?\\$?",
         text in "[aAsSkK:/.éÉbcBC]{0,8}",
     ) {
-        let translated = java::translate(&pattern, false);
+        let translated = java::translate(&pattern, false, DotAllFlag::Honored);
         let plain = translated.ok().and_then(|translated| {
             regex::RegexBuilder::new(&format!(r"\A(?:{})\z", translated.text))
                 .case_insensitive(true)
