@@ -62,22 +62,7 @@ impl Assembly {
         } = self;
         let votes = start_voting(shared);
         let (handle, operators) = (&shared.handle, &routers.operators);
-        let changes = shared.accounts.directories.subscribe();
-        let problems = directories::SourceProblems::new(&shared.metrics.degraded);
-        let database_checks =
-            account_checks::spawn_database_checks(&inputs.databases, operators, handle, &problems);
-        let directory_checks = account_checks::spawn_directory_checks(
-            changes,
-            operators.clone(),
-            handle.clone(),
-            problems,
-        );
-        let file_checks = deprovisioning::spawn(
-            &inputs.users,
-            operators.clone(),
-            routers.sso.factors.clone(),
-            handle,
-        );
+        let account_checks = self.start_account_checks(inputs);
         let doctor = tokio::spawn(shared.doctor.clone().run_publisher());
         let restore = tokio::spawn(shared.snapshots.clone().restore());
         let saml = IdpRefresher::new(shared, inputs.services.registry());
@@ -108,14 +93,7 @@ impl Assembly {
                 .clone()
                 .run_refresh_loop(shared.outbound.clone(), now),
         );
-        let tasks = [
-            directory_checks,
-            file_checks,
-            doctor,
-            restore,
-            refresh,
-            upstreams,
-        ];
+        let tasks = [doctor, restore, refresh, upstreams];
         let peaks = shared
             .recorder
             .clone()
@@ -123,12 +101,37 @@ impl Assembly {
         let advice = tokio::spawn(operators.clone().run_capacity_updates());
         documents
             .chain(tasks)
-            .chain(database_checks)
+            .chain(account_checks)
             .chain(generations)
             .chain(peaks)
             .chain(votes)
             .chain([advice])
             .collect()
+    }
+
+    /// Starts the tasks that end the sessions of disabled and removed users.
+    fn start_account_checks(&self, inputs: &NodeInputs) -> Vec<JoinHandle<()>> {
+        let (shared, routers) = (&self.shared, &self.routers);
+        let (handle, operators) = (&shared.handle, &routers.operators);
+        let changes = shared.accounts.directories.subscribe();
+        let problems = directories::SourceProblems::new(&shared.metrics.degraded);
+        let database_checks =
+            account_checks::spawn_database_checks(&inputs.databases, operators, handle, &problems);
+        let directory_checks = account_checks::spawn_directory_checks(
+            changes,
+            operators.clone(),
+            handle.clone(),
+            problems,
+        );
+        let file_checks = deprovisioning::spawn(
+            &inputs.users,
+            operators.clone(),
+            routers.sso.factors.clone(),
+            handle,
+        );
+        let mut tasks = vec![directory_checks, file_checks];
+        tasks.extend(database_checks);
+        tasks
     }
 }
 

@@ -119,7 +119,7 @@ impl NodeComponents {
     pub(super) fn new(inputs: &NodeInputs, base: BaseComponents) -> Result<Self, AppError> {
         let BaseComponents {
             handle,
-            network: present,
+            network,
             stored,
             audit,
             metrics,
@@ -127,12 +127,13 @@ impl NodeComponents {
             ..
         } = base;
         let started = stored.map(|stored| {
-            documents::start(stored, &handle, present.as_ref(), inputs, &rng, &metrics)
+            documents::start(stored, &handle, network.as_ref(), inputs, &rng, &metrics)
         });
         let (queries, documents) = started.transpose()?.unzip();
+        let (users, services) = (&inputs.users, &inputs.services);
         let live = LiveConfig::from_loaded(inputs.loaded.clone());
         if let Some(documents) = &documents {
-            documents::register_validators(documents, &live, &inputs.services, &inputs.web);
+            documents::register_validators(documents, &live, services, &inputs.web);
         }
         let registry = metrics.registry();
         let upstreams = Upstreams::new(inputs.upstreams.clone(), registry);
@@ -140,23 +141,18 @@ impl NodeComponents {
         let outbound = OutboundClient::new(live.clone(), inputs.trust.clone(), counters);
         let limit = SessionLimitMetrics::register(registry)?;
         let tickets = Tickets::new(handle.clone(), live.clone()).with_metrics(limit);
-        let network = documents.clone().zip(queries.clone());
-
-        let network = network.map(|(documents, queries)| MetadataFetcher {
-            outbound: outbound.clone(),
-            documents,
-            peers: queries,
-            node: handle.node().clone(),
-            fetches: metrics.saml_metadata_fetches.clone(),
-        });
-        let (saml, oidc) = (
-            SamlIdp::new(MetadataResolver::new(network)),
-            OidcServer::default(),
+        let saml = build_saml_idp(
+            documents.as_ref(),
+            queries.as_ref(),
+            &outbound,
+            &handle,
+            &metrics,
         );
+        let oidc = OidcServer::default();
         let slo = SingleLogout::start(slo::SloDependencies {
             config: live.clone(),
             tickets: tickets.clone(),
-            services: inputs.services.registry(),
+            services: services.registry(),
             outbound: outbound.clone(),
             audit: audit.clone(),
             metrics: SloMetrics::register(registry)?,
@@ -174,7 +170,7 @@ impl NodeComponents {
             doctor: build_doctor(&live, queries.as_ref(), inputs, &handle, &metrics),
             config: live,
             handle,
-            network: present,
+            network,
             tls: inputs.tls.as_ref().map(TlsAcceptor::new),
             tickets,
             audit,
@@ -184,11 +180,7 @@ impl NodeComponents {
             oidc,
             saml,
             slo,
-            missing_entries: MissingEntryMonitor::new(
-                &inputs.users,
-                &inputs.services,
-                &metrics.degraded,
-            ),
+            missing_entries: MissingEntryMonitor::new(users, services, &metrics.degraded),
             documents,
             queries,
             metrics,
@@ -218,6 +210,25 @@ fn key_manager_deps(
         rng: rng.clone(),
         documents: documents.cloned(),
     }
+}
+
+fn build_saml_idp(
+    documents: Option<&Documents>,
+    queries: Option<&PeerQueries>,
+    outbound: &OutboundClient,
+    handle: &ReplicationHandle,
+    metrics: &Metrics,
+) -> SamlIdp {
+    let fetcher = documents
+        .zip(queries)
+        .map(|(documents, queries)| MetadataFetcher {
+            outbound: outbound.clone(),
+            documents: documents.clone(),
+            peers: queries.clone(),
+            node: handle.node().clone(),
+            fetches: metrics.saml_metadata_fetches.clone(),
+        });
+    SamlIdp::new(MetadataResolver::new(fetcher))
 }
 
 fn open_recorder(

@@ -151,26 +151,22 @@ impl App {
         let help_desk = help_desk::bind(&config.ops)?;
         let audit = open_audit(&inputs, http.listen(), &clock, &metrics)?;
         let (replica, stored, voter_file) = open_and_join(&inputs, &clock, &metrics).await?;
-        let assembly = Assembly::new(
-            &inputs,
-            BaseComponents {
-                handle: replica.handle().clone(),
-                network: Some(replica.network()),
-                stored: Some(stored),
-                voter_file: Some(voter_file),
-                audit,
-                metrics,
-                clock,
-                rng,
-                logging,
-                mail_pauses: &mail::RETRY_DELAYS,
-            },
-        )?;
+        let base = BaseComponents {
+            handle: replica.handle().clone(),
+            network: Some(replica.network()),
+            stored: Some(stored),
+            voter_file: Some(voter_file),
+            audit,
+            metrics,
+            clock,
+            rng,
+            logging,
+            mail_pauses: &mail::RETRY_DELAYS,
+        };
+        let assembly = Assembly::new(&inputs, base)?;
         // Start watching before the node is reachable, so that no file change is missed.
-        let changes = ReloadTriggers::watch(
-            &assembly.reloader,
-            assembly.shared.config.watch_cluster_settings(),
-        );
+        let settings = assembly.shared.config.watch_cluster_settings();
+        let changes = ReloadTriggers::watch(&assembly.reloader, settings);
         let counters = ServerMetrics::register(assembly.shared.metrics.registry())?;
         let mut tasks = assembly.start_tasks(&inputs);
         tasks.push(replica.persist_peer_addresses(&config));
@@ -194,19 +190,16 @@ impl App {
         log_listeners(http.listen(), ops.listen(), &replica);
         let public = with_memory_budget(options("http", limits, shared.tls), &config);
         let primary = PrimaryPort::configure(&config, &routers, &public, &shared.metrics);
+        let run_internal = |name, socket, router| {
+            castor_server::run(socket, router, options(name, ops_limits, None))
+        };
         Ok(Self {
             tasks,
             primary: primary.map(PrimaryPort::start),
             http: castor_server::run(http, routers.http, public),
-            ops: castor_server::run(ops, routers.ops, options("ops", ops_limits, None)),
-            admin: castor_server::run(admin, routers.admin, options("admin", ops_limits, None)),
-            help_desk: help_desk.map(|socket| {
-                castor_server::run(
-                    socket,
-                    routers.help_desk,
-                    options("help_desk", ops_limits, None),
-                )
-            }),
+            ops: run_internal("ops", ops, routers.ops),
+            admin: run_internal("admin", admin, routers.admin),
+            help_desk: help_desk.map(|socket| run_internal("help_desk", socket, routers.help_desk)),
             snapshots: shared.snapshots,
             queries: shared.queries,
             recorder: shared.recorder,

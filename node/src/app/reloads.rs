@@ -42,29 +42,7 @@ pub(super) fn build_reloader(inputs: &NodeInputs, shared: &NodeComponents) -> Re
     for (name, message) in inputs.skipped_entries() {
         reloader.report_error(name, message);
     }
-    let (users, live) = (Arc::clone(&inputs.users), shared.config.clone());
-    let monitor = shared.missing_entries.clone();
-    reloader.add("users", [users.path().to_owned()], move || {
-        users.apply_config(&live.load().authn);
-        let reloaded = users.reload();
-        monitor.report();
-        reloaded?;
-        Ok(())
-    });
-    let (accounts, live) = (shared.accounts.clone(), shared.config.clone());
-    // An error in one directory or source leaves all of them unchanged.
-    reloader.add(
-        "authn",
-        [],
-        move || Ok(accounts.reload(&live.load().authn)?),
-    );
-    let sources = shared.accounts.sources.clone();
-    reloader.add("attributes", [], move || {
-        castor_authn::attributes::AttributeResolver::problems(&sources.load())
-            .map_or(Ok(()), |report| Err(report.into()))
-    });
-    let live = shared.config.clone();
-    reloader.watch_dynamic(move || account_sources::watched_files(&live.load().authn));
+    add_account_sources(&mut reloader, inputs, shared);
     let (services, documents) = (Arc::clone(&inputs.services), shared.documents.clone());
     let monitor = shared.missing_entries.clone();
     reloader.add("services", [services.path().to_owned()], move || {
@@ -213,6 +191,32 @@ fn add_outbound_trust(reloader: &mut Reloader, shared: &NodeComponents) {
         outbound.set_trust(trust?);
         Ok(())
     });
+}
+
+fn add_account_sources(reloader: &mut Reloader, inputs: &NodeInputs, shared: &NodeComponents) {
+    let (users, live) = (Arc::clone(&inputs.users), shared.config.clone());
+    let monitor = shared.missing_entries.clone();
+    reloader.add("users", [users.path().to_owned()], move || {
+        users.apply_config(&live.load().authn);
+        let reloaded = users.reload();
+        monitor.report();
+        reloaded?;
+        Ok(())
+    });
+    let (accounts, live) = (shared.accounts.clone(), shared.config.clone());
+    // An error in one directory or source leaves all of them unchanged.
+    reloader.add(
+        "authn",
+        [],
+        move || Ok(accounts.reload(&live.load().authn)?),
+    );
+    let sources = shared.accounts.sources.clone();
+    reloader.add("attributes", [], move || {
+        castor_authn::attributes::AttributeResolver::problems(&sources.load())
+            .map_or(Ok(()), |report| Err(report.into()))
+    });
+    let live = shared.config.clone();
+    reloader.watch_dynamic(move || account_sources::watched_files(&live.load().authn));
 }
 
 fn add_upstreams(reloader: &mut Reloader, shared: &NodeComponents) {

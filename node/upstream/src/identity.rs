@@ -84,24 +84,7 @@ impl UpstreamProvider {
     fn extract_user_name(&self, claims: &UpstreamClaims) -> Result<String, UpstreamError> {
         let settings = &self.settings;
         let user = &settings.user;
-        let value = match claims.values(user) {
-            [value] if !value.is_empty() => value,
-            values => {
-                let count = values.iter().filter(|value| !value.is_empty()).count();
-                let scopes = match settings.protocol() {
-                    Some(UpstreamProtocolConfig::Saml(_)) => {
-                        "; if the IdP's metadata lists scopes, values with other scopes are \
-                         ignored"
-                    }
-                    _ => "",
-                };
-                let detail =
-                    format!("user: the IdP sent {count} values of {user}, not one{scopes}");
-                return Err(UpstreamErrorKind::MissingAttribute
-                    .with_detail(detail)
-                    .with_display_text(user));
-            }
-        };
+        let value = self.user_claim(claims)?;
         let refuse = |detail: String| {
             Err(UpstreamErrorKind::NotAllowed
                 .with_detail(detail)
@@ -123,7 +106,7 @@ impl UpstreamProvider {
         let value = if settings.lower_case {
             to_lower_case(value)
         } else {
-            value.clone()
+            value.to_owned()
         };
         let hosted = claims
             .values("hd")
@@ -162,6 +145,29 @@ impl UpstreamProvider {
                 settings.prefix.as_deref().unwrap_or("")
             )),
             None => refuse(format!("user_pattern: {user} does not match")),
+        }
+    }
+
+    /// Returns the only value of the claim that identifies the user.
+    fn user_claim<'a>(&self, claims: &'a UpstreamClaims) -> Result<&'a str, UpstreamError> {
+        let user = &self.settings.user;
+        match claims.values(user) {
+            [value] if !value.is_empty() => Ok(value),
+            values => {
+                let count = values.iter().filter(|value| !value.is_empty()).count();
+                let scopes = match self.settings.protocol() {
+                    Some(UpstreamProtocolConfig::Saml(_)) => {
+                        "; if the IdP's metadata lists scopes, values with other scopes are \
+                         ignored"
+                    }
+                    _ => "",
+                };
+                let detail =
+                    format!("user: the IdP sent {count} values of {user}, not one{scopes}");
+                Err(UpstreamErrorKind::MissingAttribute
+                    .with_detail(detail)
+                    .with_display_text(user))
+            }
         }
     }
 

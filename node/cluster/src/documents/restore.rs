@@ -148,15 +148,7 @@ impl Documents {
         if let Some(ring) = &restore.ring {
             backup_vault.load(restore.versions.iter(), ring);
         }
-        let open = |version: &DocumentVersion| match version.content() {
-            Some(sealed) if is_secret(&version.id().kind) => {
-                let opened = backup_vault.open(version.id(), sealed);
-                opened
-                    .or_else(|_| self.unseal(version.id(), sealed))
-                    .map(Some)
-            }
-            content => Ok(content.map(|plain| Zeroizing::new(plain.to_owned()))),
-        };
+        let open = |version: &DocumentVersion| self.open_backup_version(version, &backup_vault);
         let render = |version: &DocumentVersion, format: fn(&DocumentId, &str) -> String| match open(
             version,
         ) {
@@ -221,6 +213,23 @@ impl Documents {
         let is_plain = |change: &DocumentChange| !is_secret(&change.id.kind);
         let open = changes.into_iter().filter(is_plain).collect();
         Ok((preview, open))
+    }
+
+    /// Returns the plaintext of a version, using the backup's data keys or else the cluster's.
+    fn open_backup_version(
+        &self,
+        version: &DocumentVersion,
+        backup_vault: &DataKeyVault,
+    ) -> Result<Option<Zeroizing<String>>, SealedValueError> {
+        match version.content() {
+            Some(sealed) if is_secret(&version.id().kind) => {
+                let opened = backup_vault.open(version.id(), sealed);
+                opened
+                    .or_else(|_| self.unseal(version.id(), sealed))
+                    .map(Some)
+            }
+            content => Ok(content.map(|plain| Zeroizing::new(plain.to_owned()))),
+        }
     }
 
     /// Removes and returns the documents of a foreign backup that are not portable. Sets `secrets`

@@ -307,29 +307,7 @@ impl SessionSnapshots {
             "there are sessions from before the stop: waiting until enough nodes are back"
         );
         let mut progress = self.handle.progress();
-        let quorum = async {
-            self.barrier(
-                &members,
-                majority,
-                SnapshotStep::Restarted,
-                &stop_id,
-                self.restore_timeout,
-            )
-            .await
-            .context("too few of the stopped nodes are back")?;
-            // Wait briefly for the rest. One of them may already be serving, and have ended
-            // sessions.
-            let _ = self
-                .barrier(
-                    &members,
-                    members.len(),
-                    SnapshotStep::Restarted,
-                    &stop_id,
-                    DISCOVERY_TIMEOUT,
-                )
-                .await;
-            anyhow::Ok(())
-        };
+        let quorum = self.wait_for_restarts(&members, majority, &stop_id);
         tokio::select! {
             biased;
             _ = progress.wait_for(|progress| progress.bootstrapped) => bail!("the cluster has been started without them"),
@@ -366,6 +344,35 @@ impl SessionSnapshots {
             count += entries.len() as u64;
             self.handle.restore(entries, false).await?;
         }
+    }
+
+    async fn wait_for_restarts(
+        &self,
+        members: &[Member],
+        majority: usize,
+        stop_id: &str,
+    ) -> anyhow::Result<()> {
+        self.barrier(
+            members,
+            majority,
+            SnapshotStep::Restarted,
+            stop_id,
+            self.restore_timeout,
+        )
+        .await
+        .context("too few of the stopped nodes are back")?;
+        // Wait briefly for the rest. One of them may already be serving, and have ended
+        // sessions.
+        let _ = self
+            .barrier(
+                members,
+                members.len(),
+                SnapshotStep::Restarted,
+                stop_id,
+                DISCOVERY_TIMEOUT,
+            )
+            .await;
+        Ok(())
     }
 
     /// Keeps a node without a snapshot from starting an empty cluster while its peers restore

@@ -106,6 +106,30 @@ impl MetadataResolver {
                 ));
             }
         }
+        self.run_due_jobs(fetcher, due, now).await;
+        let fetched_at = |source: &str| {
+            let mut used = used.iter().filter(|(used, _)| used == source);
+            used.next().map(|(_, fetched_at)| *fetched_at)
+        };
+        self.0.attempts.prune_failures(fetched_at, now);
+        entries
+            .retain(|cached| cached.is_older_than(UNUSED_RETENTION, now) && rank(&cached.url) == 0);
+        let unused = fetcher.removal_changes(&entries);
+        if let Err(error) = fetcher.save(unused).await {
+            tracing::debug!(
+                why = error.to_string(),
+                "unused SAML metadata was not removed"
+            );
+        }
+    }
+
+    /// Runs each job, unless a peer is fetching its URL or has replaced its cache entry meanwhile.
+    async fn run_due_jobs(
+        &self,
+        fetcher: &MetadataFetcher,
+        mut due: Vec<(FetchJob, FetchSchedule, Option<CachedMetadata>)>,
+        now: Timestamp,
+    ) {
         let peer_fetches = if due.is_empty() {
             Vec::new()
         } else {
@@ -123,20 +147,6 @@ impl MetadataResolver {
         });
         for fetch in started.collect::<Vec<_>>() {
             wait_for(fetch).await;
-        }
-        let fetched_at = |source: &str| {
-            let mut used = used.iter().filter(|(used, _)| used == source);
-            used.next().map(|(_, fetched_at)| *fetched_at)
-        };
-        self.0.attempts.prune_failures(fetched_at, now);
-        entries
-            .retain(|cached| cached.is_older_than(UNUSED_RETENTION, now) && rank(&cached.url) == 0);
-        let unused = fetcher.removal_changes(&entries);
-        if let Err(error) = fetcher.save(unused).await {
-            tracing::debug!(
-                why = error.to_string(),
-                "unused SAML metadata was not removed"
-            );
         }
     }
 

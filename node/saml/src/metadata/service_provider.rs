@@ -190,19 +190,7 @@ impl ServiceProvider {
             return Err(MetadataError::Expired);
         }
         let mut parser = EntityParser::default();
-        let consumers =
-            parser.parse_children(role, METADATA, ACS_ELEMENT, AssertionConsumer::parse);
-        if !consumers
-            .iter()
-            .any(AssertionConsumer::has_supported_binding)
-        {
-            let first_error = parser.skipped.into_iter().next();
-            return Err(match (first_error, consumers.as_slice()) {
-                (Some((_, error)), _) => error,
-                (None, []) => MetadataError::NoAcs,
-                (None, _) => MetadataError::UnsupportedAcsBinding,
-            });
-        }
+        let consumers = parse_consumers(&mut parser, role)?;
         let (signing, encryption) = parser.certificates(role);
         let default_set = role.children(METADATA, ATTRIBUTE_SERVICE_ELEMENT);
         let default_set = default_set.min_by_key(|service| {
@@ -255,6 +243,26 @@ impl ServiceProvider {
                 .collect(),
         })
     }
+}
+
+/// Parses the ACS endpoints, of which at least one must have a supported binding.
+fn parse_consumers(
+    parser: &mut EntityParser,
+    role: &Element,
+) -> Result<Vec<AssertionConsumer>, MetadataError> {
+    let consumers = parser.parse_children(role, METADATA, ACS_ELEMENT, AssertionConsumer::parse);
+    if !consumers
+        .iter()
+        .any(AssertionConsumer::has_supported_binding)
+    {
+        let first_error = std::mem::take(&mut parser.skipped).into_iter().next();
+        return Err(match (first_error, consumers.as_slice()) {
+            (Some((_, error)), _) => error,
+            (None, []) => MetadataError::NoAcs,
+            (None, _) => MetadataError::UnsupportedAcsBinding,
+        });
+    }
+    Ok(consumers)
 }
 
 /// Parses each `AttributeConsumingService` except the default.

@@ -12,6 +12,7 @@ mod document;
 mod lifetimes;
 mod login_policies;
 mod logout;
+mod matcher;
 mod oidc;
 mod participation;
 mod protocol;
@@ -35,7 +36,7 @@ use super::json::{self, JsonError, JsonNode};
 use super::key::ServicePublicKey;
 use super::oidc::OidcClientSettings;
 use super::participation::{SessionFacts, SsoParticipation};
-use super::pattern::{LiteralSet, MatchMode, Pattern, UndecidableMatchError};
+use super::pattern::{LiteralSet, UndecidableMatchError};
 use super::proxy::ProxyPolicy;
 use super::release::{
     AttributeRelease, AttributeSelection, ReleasedAttributes, RequestingSp, UsernameProvider,
@@ -45,6 +46,7 @@ use super::saml::SpSettings;
 use castor_config::types::AccessProtocol;
 use castor_user::User;
 use castor_util::text::look_alike_hint;
+use matcher::{ServiceMatcher, prefix_pattern, read_matcher};
 use reader::{FieldReader, UnknownKeys};
 
 pub use document::{DefinitionOutline, mask_secrets, to_json_with_secrets};
@@ -77,23 +79,6 @@ impl ResponseType {
         ]
         .into_iter()
         .find_map(|(name, kind)| text.eq_ignore_ascii_case(name).then_some(kind))
-    }
-}
-
-/// How a service URL is matched against a definition.
-#[derive(Debug, Clone)]
-enum ServiceMatcher {
-    Pattern(Pattern),
-    Literal { ignore_case: bool },
-    Prefix { prefix: String },
-}
-
-impl ServiceMatcher {
-    fn pattern(&self) -> Option<&Pattern> {
-        match self {
-            Self::Pattern(pattern) => Some(pattern),
-            Self::Literal { .. } | Self::Prefix { .. } => None,
-        }
     }
 }
 
@@ -622,11 +607,6 @@ impl RegisteredService {
     }
 }
 
-/// Compiles a pattern that matches everything with a literal prefix.
-fn prefix_pattern(prefix: &str) -> Option<Pattern> {
-    Pattern::compile(&format!("\\Q{prefix}\\E.*"), MatchMode::Full, true).ok()
-}
-
 /// Limits a description that is used as the name.
 const MAX_FALLBACK_NAME_CHARS: usize = 100;
 
@@ -649,47 +629,6 @@ fn read_trimmed(fields: &mut FieldReader<'_, '_>, key: &str) -> Option<String> {
         fields.warn_at(key, "begins or ends with a space, which Castor removes");
     }
     Some(trimmed.to_owned())
-}
-
-fn read_matcher(
-    fields: &mut FieldReader<'_, '_>,
-    service_id: Option<&str>,
-) -> Option<ServiceMatcher> {
-    let mut extent = MatchMode::Full;
-    if let Some(mut strategy) = fields.object("matchingStrategy") {
-        match strategy.short_class().as_str() {
-            "FullRegexRegisteredServiceMatchingStrategy" => {}
-            "PartialRegexRegisteredServiceMatchingStrategy" => extent = MatchMode::Partial,
-            "LiteralRegisteredServiceMatchingStrategy" => {
-                let ignore_case = strategy.flag("caseInsensitive", false);
-                strategy.finish(UnknownKeys::Reject);
-                if service_id.is_some_and(|id| id.starts_with('^') || id.contains(".*")) {
-                    let message = "looks like a pattern and is compared literally";
-                    fields.warn_at("serviceId", message);
-                }
-                return Some(ServiceMatcher::Literal { ignore_case });
-            }
-            "StartsWithRegisteredServiceMatchingStrategy" => {
-                let prefix =
-                    strategy.required_text("expectedUrl", super::pattern::MAX_PATTERN_BYTES);
-                strategy.finish(UnknownKeys::Reject);
-                return prefix.map(|prefix| ServiceMatcher::Prefix { prefix });
-            }
-            other => strategy.unsupported_class(
-                other,
-                "supported are FullRegex, PartialRegex, Literal and \
-                 StartsWithRegisteredServiceMatchingStrategy",
-            ),
-        }
-        strategy.finish(UnknownKeys::Reject);
-    }
-    match Pattern::compile_for_urls(service_id?, extent) {
-        Ok(pattern) => Some(ServiceMatcher::Pattern(pattern)),
-        Err(e) => {
-            fields.error_at("serviceId", &e.to_string());
-            None
-        }
-    }
 }
 
 fn read_public_key(fields: &mut FieldReader<'_, '_>) -> Option<PublicKeyLocation> {

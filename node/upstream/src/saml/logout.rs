@@ -142,28 +142,7 @@ impl SamlUpstream {
         // Decrypt only after the signature is verified.
         let request = LogoutRequest::parse_with_keys(&root, &self.keys).map_err(invalid)?;
         let header = &request.header;
-        let allowed = [
-            provider.logout_url(context.base_url),
-            provider.return_url(context.base_url),
-        ];
-        let is_allowed = |to: &String| {
-            allowed
-                .iter()
-                .any(|allowed| address::is_same_url(allowed, to))
-        };
-        if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_allowed)
-        {
-            return Err(invalid(
-                "the request is from another IdP, or for another URL",
-            ));
-        }
-        let age = context.now.duration_since(header.issue_instant);
-        if age.abs() > MAX_REQUEST_AGE + provider.skew() {
-            return Err(invalid(format!(
-                "the request is {} s old; check the clocks",
-                age.as_secs()
-            )));
-        }
+        check_logout_request(&request, &remote, provider, context)?;
         let (entity, name) = (remote.entity_id.as_str(), request.name_id.value.as_str());
         let indexes = request.session_indexes.iter().take(MAX_SESSION_INDEXES);
         let mut aliases: Vec<_> = indexes
@@ -201,4 +180,36 @@ impl SamlUpstream {
         let response = answer.transpose()?;
         Ok(UpstreamLogout { aliases, response })
     }
+}
+
+/// Checks the issuer, destination and age of a request.
+fn check_logout_request(
+    request: &LogoutRequest,
+    remote: &RemoteIdp,
+    provider: &UpstreamProvider,
+    context: &UpstreamContext<'_>,
+) -> Result<(), UpstreamError> {
+    let header = &request.header;
+    let allowed = [
+        provider.logout_url(context.base_url),
+        provider.return_url(context.base_url),
+    ];
+    let is_allowed = |to: &String| {
+        allowed
+            .iter()
+            .any(|allowed| address::is_same_url(allowed, to))
+    };
+    if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_allowed) {
+        return Err(invalid(
+            "the request is from another IdP, or for another URL",
+        ));
+    }
+    let age = context.now.duration_since(header.issue_instant);
+    if age.abs() > MAX_REQUEST_AGE + provider.skew() {
+        return Err(invalid(format!(
+            "the request is {} s old; check the clocks",
+            age.as_secs()
+        )));
+    }
+    Ok(())
 }
