@@ -610,6 +610,10 @@ fn apereo_policies_release_their_bundles() {
         requested(json!({ "useFriendlyName": true })).names(),
         "mail"
     );
+}
+
+#[test]
+fn chained_policies_report_their_rules() {
     let filter =
         json!({ "@class": "RegisteredServiceRegexAttributeFilter", "pattern": "staff@.*" });
     let policies = chain(&[
