@@ -391,7 +391,7 @@ async fn end_sessions(admin: &Admin, directory: &str, users: BTreeSet<String>) {
         limit: Some(MAX_SESSION_LIMIT),
         ..SessionFilter::default()
     };
-    match admin.end_sessions(&actor, &filter).await {
+    match admin.sessions.end(&actor, &filter).await {
         Ok(ended) => tracing::info!(
             directory,
             sessions = ended.sessions.len(),

@@ -12,6 +12,7 @@ use super::{
     AppError, account_checks, deprovisioning, directories, documents, generations, reloads,
 };
 use castor_cluster::vote_recovery;
+use castor_operators::admin::run_capacity_updates;
 use castor_ops::reload::Reloader;
 use castor_preflight::NodeInputs;
 use castor_util::clock;
@@ -98,7 +99,7 @@ impl Assembly {
             .recorder
             .clone()
             .map(|recorder| tokio::spawn(recorder.run()));
-        let advice = tokio::spawn(operators.clone().run_capacity_updates());
+        let advice = tokio::spawn(run_capacity_updates(operators.clone()));
         documents
             .chain(tasks)
             .chain(account_checks)

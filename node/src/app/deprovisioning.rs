@@ -160,7 +160,7 @@ async fn end_sessions(
             limit: Some(MAX_SESSION_LIMIT),
             ..selected
         };
-        match admin.end_sessions(&actor, &filter).await {
+        match admin.sessions.end(&actor, &filter).await {
             Ok(result) if result.failure().is_none() => {
                 ended += result.sessions.len();
                 if !result.more {

@@ -114,7 +114,7 @@ impl Routers {
             .map_err(|error| AppError::failed(error.to_string()))?;
         let guarded = |access| operator_router(&admin, &actuator, shared, access);
         let over_tcp = guarded(AdminAccess::over_tcp(config.ops.token.as_ref()));
-        let account = AccountSite::new(Arc::clone(&sso), admin.clone())
+        let account = AccountSite::new(Arc::clone(&sso), admin.sessions.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
         let pages = protocol_routes(&sso, shared).merge(console.router().merge(account.router()));
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);

@@ -55,8 +55,7 @@ pub(super) async fn end_sessions(request: SignedInRequest) -> Response {
         limit: Some(MAX_SESSION_LIMIT),
         ..SessionFilter::for_user(request.user_name())
     };
-    let admin = &request.site.admin;
-    match admin.end_sessions(&request.actor(), &filter).await {
+    match request.site.sessions.end(&request.actor(), &filter).await {
         Ok(ended) if ended.failure().is_some() || ended.more => {
             request.flash_success("", "account_ended_partly", &[])
         }

@@ -31,7 +31,7 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use crate::admin::Admin;
+use crate::admin::SessionManager;
 use crate::site::render::{SiteRenderer, TemplateSources};
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{LoginRequirement, Site, VerifiedForm, pending_form, signed_in_request};
@@ -71,7 +71,7 @@ const TEMPLATES: TemplateSources = &[
 #[derive(Clone, Debug)]
 pub struct AccountSite {
     sso: Arc<Sso>,
-    admin: Admin,
+    sessions: SessionManager,
     renderer: Arc<SiteRenderer>,
 }
 
@@ -80,14 +80,14 @@ impl AccountSite {
     ///
     /// # Errors
     /// Fails if a built-in template or message is invalid, which the tests rule out.
-    pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
+    pub fn new(sso: Arc<Sso>, sessions: SessionManager) -> Result<Self, WebError> {
         let factor_templates =
             Factor::BUILT_IN.map(|factor| kinds::for_factor(factor).account_templates());
         let templates: Vec<_> = factor_templates.into_iter().chain([TEMPLATES]).collect();
         let renderer = Arc::new(SiteRenderer::for_account(&templates)?);
         Ok(Self {
             sso,
-            admin,
+            sessions,
             renderer,
         })
     }

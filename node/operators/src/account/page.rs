@@ -33,8 +33,8 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
     };
     let found = match request
         .site
-        .admin
-        .find_sessions(&filter, SessionSelection::LastUsed)
+        .sessions
+        .find(&filter, SessionSelection::LastUsed)
         .await
     {
         Ok(found) => found,

@@ -43,7 +43,7 @@ pub(super) async fn events(
     );
     let recent = actuator.sso.audit.recent();
     let audit_name = match principal {
-        Some(principal) => Some(actuator.admin.audit_name(principal).await),
+        Some(principal) => Some(actuator.admin.accounts.audit_name(principal).await),
         None => None,
     };
     let criteria = [

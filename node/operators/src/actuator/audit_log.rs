@@ -72,7 +72,7 @@ async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) 
     let buffered = actuator.sso.audit.recent();
     let redacted = AuditLogQuery {
         principal: match principal {
-            Some(name) => Some(actuator.admin.audit_name(name).await),
+            Some(name) => Some(actuator.admin.accounts.audit_name(name).await),
             None => None,
         },
         ..query.clone()
@@ -96,7 +96,7 @@ async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) 
         }
         Ok::<_, UndecidableMatchError>(matches)
     };
-    match actuator.admin.run_scan(scan).await {
+    match actuator.admin.scanner.run_scan(scan).await {
         Ok(Ok(events)) => Json(events).into_response(),
         Ok(Err(error)) => bad_request(format!("{error}; give a simpler pattern")),
         Err(error) => error.to_response(),

@@ -97,7 +97,7 @@ async fn preview_release(
         Ok(account) => format!("{}: shown", account.handler),
         Err((reason, _)) => (*reason).to_owned(),
     };
-    let audit_name = actuator.admin.audit_name(username).await;
+    let audit_name = actuator.admin.accounts.audit_name(username).await;
     let resource = format!("{audit_name} for {}: {outcome}", url.as_str());
     actuator
         .admin

@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::Actuator;
 use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
+use crate::admin::lookup::{audit_session_search, resolve_and_end_sessions};
 use crate::admin::{
     Actor, MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, TerminationResult,
     error_response, termination_error, ticket_handle,
@@ -120,7 +121,7 @@ pub(super) async fn end_one(
         handle: Some(handle),
         ..SessionFilter::default()
     };
-    let ended = match actuator.admin.end_sessions(&actor, &filter).await {
+    let ended = match actuator.admin.sessions.end(&actor, &filter).await {
         Ok(ended) => ended,
         Err(error) => return error.to_response(),
     };
@@ -148,10 +149,14 @@ async fn list_matching(
     query.has_type()?;
     let range = PageRange::parse(query.from.as_ref(), query.count.as_ref())?;
     let admin = &actuator.admin;
-    let filter = admin.resolve_filter(query.to_filter(range.end())).await?;
-    admin.audit_session_search(actor, &filter).await;
+    let filter = admin
+        .accounts
+        .resolve_filter(query.to_filter(range.end()))
+        .await?;
+    audit_session_search(&admin.accounts, &admin.audit, actor, &filter).await;
     let found = admin
-        .find_sessions(&filter, SessionSelection::LastUsed)
+        .sessions
+        .find(&filter, SessionSelection::LastUsed)
         .await?;
     let ring = actuator.handle.keyring();
     let sessions: Vec<&StoredSession> = found.sessions.iter().skip(range.from).collect();
@@ -238,10 +243,7 @@ async fn end_matching(
     }
     let range = PageRange::parse_with_default(None, query.count.as_ref(), MAX_SESSION_LIMIT)?;
     let filter = query.to_filter(range.count);
-    let (ended, _) = actuator
-        .admin
-        .resolve_and_end_sessions(actor, filter)
-        .await?;
+    let (ended, _) = resolve_and_end_sessions(&actuator.admin, actor, filter).await?;
     if let Some(response) = termination_error(&ended) {
         return Err(Box::new(response));
     }

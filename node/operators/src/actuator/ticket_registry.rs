@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 
 use super::Actuator;
 use super::input::{PageRange, ParsedQuery, bad_request, non_empty};
-use crate::admin::{Actor, error_response, find_by_handle, ticket_handle};
+use crate::admin::lookup::find_by_handle;
+use crate::admin::{Actor, error_response, ticket_handle};
 use castor_audit::AuditAction;
 use castor_util::clock;
 
@@ -79,7 +80,12 @@ async fn find_tickets(
             let entry = Some(entry).filter(|entry| entry.kind == kind)?;
             ticket_to_json(handle, &handle.keyring(), &entry, prefix)
         };
-        return Ok(admin.run_lookup(lookup).await?.into_iter().collect());
+        return Ok(admin
+            .scanner
+            .run_lookup(lookup)
+            .await?
+            .into_iter()
+            .collect());
     }
     let scan = move |handle: &ReplicationHandle| {
         let ring = handle.keyring();
@@ -90,7 +96,7 @@ async fn find_tickets(
         });
         tickets
     };
-    Ok(actuator.admin.run_scan(scan).await?)
+    Ok(actuator.admin.scanner.run_scan(scan).await?)
 }
 
 /// Validates the query and returns the requested ticket kind.

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::{StatusCode, header};
 use subtle::ConstantTimeEq as _;
 
+use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_config::value::Secret;
 use castor_server::{Peer, PeerAddress};
 
@@ -41,6 +42,19 @@ pub struct Actor {
     pub identity: String,
     /// The client address, or `None` for a local process.
     pub client: Option<IpAddr>,
+}
+
+impl Actor {
+    /// Records an action of this actor in the audit log.
+    pub(super) fn audit(&self, log: &Audit, action: AuditAction, resource: String) {
+        log.record(&AuditEvent {
+            action,
+            who: Some(self.name.clone()),
+            what: resource,
+            client: self.client,
+            request: None,
+        });
+    }
 }
 
 /// An operator who manages the second factors of users; a request extension.

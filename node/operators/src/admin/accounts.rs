@@ -1,5 +1,10 @@
-//! Checks whether user names exist, for imports that refer to users.
+//! Looks up user names in the account sources and in the sessions.
+//!
+//! User names are accepted in every spelling that the login accepts. An unknown name may be a
+//! password that was typed into the wrong field, and that an operator now searches for. It is
+//! therefore masked in the audit log.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
@@ -8,14 +13,186 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use serde::Deserialize;
 
-use super::Admin;
 use super::api::error_response;
+use super::sessions::{MAX_SESSION_LIMIT, SessionFilter, SessionManager, SessionSelection};
+use super::{Admin, AdminError, AdminParts};
 use castor_api::accounts::UnknownAccounts;
+use castor_api::factors::MfaUserError;
+use castor_authn::{Authenticator, HandlerOutcome, ReloadableList, Throttle};
+use castor_config::LiveConfig;
+use castor_replication::driver::ReplicationHandle;
+use castor_user::UserKey;
 
 /// The limit per request, because each name costs a directory query.
 const MAX_NAMES: usize = 200;
 /// The time limit for all names together.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for each account source.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Resolves the user names that operators type. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct AccountLookup {
+    pub(super) sources: ReloadableList<dyn Authenticator>,
+    handle: ReplicationHandle,
+    config: LiveConfig,
+    throttle: Throttle,
+    sessions: SessionManager,
+}
+
+impl AccountLookup {
+    pub(super) fn new(parts: &AdminParts, sessions: SessionManager) -> Self {
+        Self {
+            sources: Vec::new().into(),
+            handle: parts.handle.clone(),
+            config: parts.config.clone(),
+            throttle: parts.throttle.clone(),
+            sessions,
+        }
+    }
+
+    /// Replaces the user name in the filter with the canonical one that sessions have. Account
+    /// sources resolve aliases and other spellings. A deleted user is found through the remaining
+    /// sessions.
+    ///
+    /// # Errors
+    /// Fails if too many scans are running.
+    pub(crate) async fn resolve_filter(
+        &self,
+        filter: SessionFilter,
+    ) -> Result<SessionFilter, AdminError> {
+        let Some(typed) = filter.user.as_deref() else {
+            return Ok(filter);
+        };
+        let config = self.config.load_full();
+        let typed = config.authn.parse_typed_name(typed);
+        let typed = typed.as_str();
+        let exact = SessionFilter {
+            user: Some(typed.to_owned()),
+            limit: Some(1),
+            ..SessionFilter::default()
+        };
+        let user = if self
+            .sessions
+            .find(&exact, SessionSelection::Any)
+            .await?
+            .total
+            > 0
+        {
+            typed.to_owned()
+        } else {
+            match self.find_account_name(typed).await {
+                Some(name) => name,
+                None => {
+                    let session_user = self.find_session_user(typed).await?;
+                    session_user.unwrap_or_else(|| typed.to_owned())
+                }
+            }
+        };
+        Ok(SessionFilter {
+            user: Some(user),
+            ..filter
+        })
+    }
+
+    async fn find_account_name(&self, typed: &str) -> Option<String> {
+        for source in &self.sources {
+            let verdict = tokio::time::timeout(LOOKUP_TIMEOUT, source.check_account(typed)).await;
+            if let Ok(HandlerOutcome::Accepted(user, _)) = verdict {
+                return Some(user.name.into());
+            }
+        }
+        None
+    }
+
+    /// Returns the user with a session whose name equals `typed` after normalization, if there is
+    /// exactly one.
+    async fn find_session_user(&self, typed: &str) -> Result<Option<String>, AdminError> {
+        let filter = SessionFilter {
+            user_key: Some(UserKey::new(typed)),
+            limit: Some(MAX_SESSION_LIMIT),
+            ..SessionFilter::default()
+        };
+        let found = self.sessions.find(&filter, SessionSelection::Any).await?;
+        let users = found
+            .sessions
+            .into_iter()
+            .map(|session| session.tgt.principal.name.into());
+        let mut users: BTreeSet<String> = users.collect();
+        Ok(users.pop_first().filter(|_| users.is_empty()))
+    }
+
+    /// Returns whether a session or an account source has this name.
+    pub(crate) async fn user_exists(&self, name: &str) -> bool {
+        !self.handle.store().sessions_of(name).is_empty() || self.throttle.user_exists(name).await
+    }
+
+    /// Returns the name for the audit log, masked if no such user exists.
+    pub(crate) async fn audit_name(&self, name: &str) -> String {
+        if self.user_exists(name).await {
+            name.to_owned()
+        } else {
+            self.throttle.mask(name)
+        }
+    }
+
+    pub(crate) async fn optional_audit_name(&self, name: Option<&String>) -> Option<String> {
+        match name {
+            Some(name) => Some(self.audit_name(name).await),
+            None => None,
+        }
+    }
+
+    pub(crate) async fn classify_unenrolled_user(&self, user: &str) -> MfaUserError {
+        let filter = SessionFilter {
+            user: Some(user.to_owned()),
+            limit: Some(1),
+            ..SessionFilter::default()
+        };
+        let sessions = self.sessions.find(&filter, SessionSelection::Any).await;
+        if sessions.is_ok_and(|found| found.total > 0) {
+            return MfaUserError::NoFactor;
+        }
+        let mut problem = MfaUserError::NoSuchUser;
+        for source in &self.sources {
+            match source.has_user(user).await {
+                Some(true) => return MfaUserError::NoFactor,
+                Some(false) if source.supports_lookup() => {}
+                _ => problem = MfaUserError::Unverifiable,
+            }
+        }
+        problem
+    }
+
+    /// Returns `None` if a source does not respond, or cannot look up names without a password.
+    async fn find_unknown_users(&self, mut names: Vec<String>) -> Option<Vec<String>> {
+        if !self.sources.iter().all(|source| source.supports_lookup()) {
+            return None;
+        }
+        names.retain(|name| !self.is_upstream_user(name));
+        for source in &self.sources {
+            let mut remaining = Vec::new();
+            for name in names {
+                if !source.has_user(&name).await? {
+                    remaining.push(name);
+                }
+            }
+            names = remaining;
+        }
+        Some(names)
+    }
+
+    /// Returns whether an external IdP may give this name to a user without an account. No account
+    /// source knows such users.
+    pub(super) fn is_upstream_user(&self, name: &str) -> bool {
+        self.config
+            .load()
+            .authn
+            .upstream
+            .find_name_owner(name)
+            .is_some()
+    }
+}
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -34,31 +211,10 @@ pub(super) async fn list_unknown(
         let message = format!("more than {MAX_NAMES} at once");
         return error_response(StatusCode::BAD_REQUEST, message);
     }
-    let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, admin.find_unknown_users(request.users));
+    let lookup = tokio::time::timeout(
+        BATCH_TIMEOUT,
+        admin.accounts.find_unknown_users(request.users),
+    );
     let unknown = lookup.await.ok().flatten();
     Json(UnknownAccounts { unknown }).into_response()
-}
-
-impl Admin {
-    /// Returns `None` if a source does not respond, or cannot look up names without a password.
-    async fn find_unknown_users(&self, mut names: Vec<String>) -> Option<Vec<String>> {
-        if !self
-            .account_sources
-            .iter()
-            .all(|source| source.supports_lookup())
-        {
-            return None;
-        }
-        names.retain(|name| !self.is_upstream_user(name));
-        for source in &self.account_sources {
-            let mut remaining = Vec::new();
-            for name in names {
-                if !source.has_user(&name).await? {
-                    remaining.push(name);
-                }
-            }
-            names = remaining;
-        }
-        Some(names)
-    }
 }

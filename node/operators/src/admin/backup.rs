@@ -109,21 +109,18 @@ impl RestoreRequest {
     }
 }
 
-impl Admin {
-    /// Checks that the client may restore a backup, and parses the request.
-    fn prepare_restore(
-        &self,
-        actor: &Actor,
-        request: RestoreRequest,
-    ) -> Result<(Documents, DocumentRestore), Box<Response>> {
-        if let Some(response) = reject_remote(actor) {
-            return Err(Box::new(response));
-        }
-        let documents = self.documents()?.clone();
-        let bad_request =
-            |message: String| Box::new(error_response(StatusCode::BAD_REQUEST, message));
-        Ok((documents, request.parse().map_err(bad_request)?))
+/// Checks that the client may restore a backup, and parses the request.
+fn prepare_restore(
+    admin: &Admin,
+    actor: &Actor,
+    request: RestoreRequest,
+) -> Result<(Documents, DocumentRestore), Box<Response>> {
+    if let Some(response) = reject_remote(actor) {
+        return Err(Box::new(response));
     }
+    let documents = admin.documents()?.clone();
+    let bad_request = |message: String| Box::new(error_response(StatusCode::BAD_REQUEST, message));
+    Ok((documents, request.parse().map_err(bad_request)?))
 }
 
 /// `POST /admin/v1/backup/preview`: what a restore would change. Changes nothing.
@@ -132,7 +129,7 @@ pub(super) async fn preview(
     Extension(actor): Extension<Actor>,
     Json(request): Json<RestoreRequest>,
 ) -> Response {
-    let (documents, restore) = match admin.prepare_restore(&actor, request) {
+    let (documents, restore) = match prepare_restore(&admin, &actor, request) {
         Ok(prepared) => prepared,
         Err(response) => return *response,
     };
@@ -251,7 +248,7 @@ pub(super) async fn restore(
     Extension(actor): Extension<Actor>,
     Json(request): Json<RestoreRequest>,
 ) -> Response {
-    let (documents, restore) = match admin.prepare_restore(&actor, request) {
+    let (documents, restore) = match prepare_restore(&admin, &actor, request) {
         Ok(job) => job,
         Err(response) => return *response,
     };

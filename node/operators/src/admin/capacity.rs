@@ -12,7 +12,9 @@ use castor_api::status::node_sort_key;
 use castor_ops::capacity::PeakRecorder;
 use castor_proto::ids::{NodeName, ZoneName};
 
+use super::peers::query_peers;
 use super::{Admin, AdminError};
+use castor_cluster::peer_query::PeerQueries;
 
 const QUERY_TOPIC: &str = "peaks";
 /// The time after a start within which the peers become reachable.
@@ -22,92 +24,85 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// `GET /admin/v1/capacity`.
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    match admin.capacity().await {
+    match evaluate_capacity(&admin).await {
         Ok(advice) => Json(advice).into_response(),
         Err(error) => error.to_response(),
     }
 }
 
-impl Admin {
-    /// Enables `castor capacity`, and serves this node's peaks to its peers. Call it after
-    /// [`Self::with_peer_queries`].
-    #[must_use]
-    pub fn with_recorder(mut self, recorder: Option<PeakRecorder>) -> Self {
-        if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
-            queries.register(QUERY_TOPIC, move |_, (): ()| {
-                let recorder = recorder.clone();
-                async move { recorder.history().await }
-            });
-        }
-        self.recorder = recorder;
-        self
-    }
+pub(super) fn serve_peak_queries(queries: &PeerQueries, recorder: PeakRecorder) {
+    queries.register(QUERY_TOPIC, move |_, (): ()| {
+        let recorder = recorder.clone();
+        async move { recorder.history().await }
+    });
+}
 
-    /// Updates the capacity metrics periodically, until the task is aborted.
-    pub async fn run_capacity_updates(self) {
-        tokio::time::sleep(STARTUP_DELAY).await;
-        loop {
-            if let Err(error) = self.capacity().await {
-                tracing::debug!(%error, "the capacity metrics could not be updated");
-            }
-            tokio::time::sleep(REFRESH_INTERVAL).await;
+/// Updates the capacity metrics periodically, until the task is aborted.
+pub async fn run_capacity_updates(admin: Admin) {
+    tokio::time::sleep(STARTUP_DELAY).await;
+    loop {
+        if let Err(error) = evaluate_capacity(&admin).await {
+            tracing::debug!(%error, "the capacity metrics could not be updated");
         }
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
+}
 
-    /// Evaluates the size of the cluster, and updates the metrics with the result.
-    pub(crate) async fn capacity(&self) -> Result<CapacityAdvice, AdminError> {
-        let cluster = self.collect_usage().await?;
-        let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await;
-        let advice = advice.map_err(|error| AdminError::Internal(error.to_string()))?;
-        if let Some(recorder) = &self.recorder {
-            recorder.update_metrics(&advice);
-        }
-        Ok(advice)
+/// Evaluates the size of the cluster, and updates the metrics with the result.
+pub(crate) async fn evaluate_capacity(admin: &Admin) -> Result<CapacityAdvice, AdminError> {
+    let cluster = collect_usage(admin).await?;
+    let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await;
+    let advice = advice.map_err(|error| AdminError::Internal(error.to_string()))?;
+    if let Some(recorder) = &admin.recorder {
+        recorder.update_metrics(&advice);
     }
+    Ok(advice)
+}
 
-    async fn collect_usage(&self) -> Result<ClusterUsage, AdminError> {
-        let mut older_nodes = Vec::new();
-        if let Some(queries) = &self.peer_queries {
-            older_nodes = queries.peers_lacking(QUERY_TOPIC).await;
-        }
-        let (mut histories, _) = self.query_peers::<LoadHistory>(QUERY_TOPIC, &()).await?;
-        if let Some(recorder) = &self.recorder {
-            histories.push(recorder.history().await);
-        }
-        let node = |(name, zone): (NodeName, Option<ZoneName>)| {
-            let index = histories.iter().position(|item| item.node == name.as_str());
-            let reason = if older_nodes.contains(&name) {
-                HistoryStatus::OlderRelease
-            } else {
-                HistoryStatus::NoAnswer
-            };
-            NodeUsage {
-                name: name.to_string(),
-                zone: zone.map(|zone| zone.to_string()),
-                history: index
-                    .map(|index| histories.swap_remove(index))
-                    .ok_or(reason),
-            }
+async fn collect_usage(admin: &Admin) -> Result<ClusterUsage, AdminError> {
+    let mut older_nodes = Vec::new();
+    if let Some(queries) = &admin.peer_queries {
+        older_nodes = queries.peers_lacking(QUERY_TOPIC).await;
+    }
+    let (mut histories, _) =
+        query_peers::<LoadHistory>(&admin.handle, admin.peer_queries.as_ref(), QUERY_TOPIC, &())
+            .await?;
+    if let Some(recorder) = &admin.recorder {
+        histories.push(recorder.history().await);
+    }
+    let node = |(name, zone): (NodeName, Option<ZoneName>)| {
+        let index = histories.iter().position(|item| item.node == name.as_str());
+        let reason = if older_nodes.contains(&name) {
+            HistoryStatus::OlderRelease
+        } else {
+            HistoryStatus::NoAnswer
         };
-        let status = self
-            .handle
-            .status()
-            .await
-            .map_err(AdminError::Replication)?;
-        let peers = status.peers.into_iter().map(|peer| (peer.node, peer.zone));
-        let mut members: Vec<_> = peers.chain([(status.me.node, status.zone)]).collect();
-        members.sort_by(|item, other| {
-            node_sort_key(item.0.as_str()).cmp(&node_sort_key(other.0.as_str()))
-        });
-        members.dedup_by(|item, other| item.0 == other.0);
-        let config = self.config.load();
-        Ok(ClusterUsage {
-            now_ms: self.handle.wall_now(),
-            nodes: members.into_iter().map(node).collect(),
-            max_sessions: config.tickets.max_sessions,
-            max_ticket_bytes: status.max_bytes,
-            voters: self.list_voters(),
-            view_size: config.cluster.view_size,
-        })
-    }
+        NodeUsage {
+            name: name.to_string(),
+            zone: zone.map(|zone| zone.to_string()),
+            history: index
+                .map(|index| histories.swap_remove(index))
+                .ok_or(reason),
+        }
+    };
+    let status = admin
+        .handle
+        .status()
+        .await
+        .map_err(AdminError::Replication)?;
+    let peers = status.peers.into_iter().map(|peer| (peer.node, peer.zone));
+    let mut members: Vec<_> = peers.chain([(status.me.node, status.zone)]).collect();
+    members.sort_by(|item, other| {
+        node_sort_key(item.0.as_str()).cmp(&node_sort_key(other.0.as_str()))
+    });
+    members.dedup_by(|item, other| item.0 == other.0);
+    let config = admin.config.load();
+    Ok(ClusterUsage {
+        now_ms: admin.handle.wall_now(),
+        nodes: members.into_iter().map(node).collect(),
+        max_sessions: config.tickets.max_sessions,
+        max_ticket_bytes: status.max_bytes,
+        voters: admin.list_voters(),
+        view_size: config.cluster.view_size,
+    })
 }

@@ -26,20 +26,21 @@ pub(super) async fn list_missing(
     Query(query): Query<ClaimsQuery>,
 ) -> Response {
     let claims = query.names.split(',').map(str::to_owned).collect();
-    match admin.missing_claims(claims).await {
+    match find_missing_claims(&admin, claims).await {
         Ok(missing) => Json(missing).into_response(),
         Err(error) => error.to_response(),
     }
 }
 
-impl Admin {
-    /// Returns the claims that map to no attribute known to this node.
-    pub(crate) async fn missing_claims(
-        &self,
-        mut claims: Vec<String>,
-    ) -> Result<MissingClaims, AdminError> {
-        let (config, sources) = (self.config.load_full(), self.account_sources.clone());
-        self.run_lookup(move |_| {
+/// Returns the claims that map to no attribute known to this node.
+pub(crate) async fn find_missing_claims(
+    admin: &Admin,
+    mut claims: Vec<String>,
+) -> Result<MissingClaims, AdminError> {
+    let (config, sources) = (admin.config.load_full(), admin.accounts.sources.clone());
+    admin
+        .scanner
+        .run_lookup(move |_| {
             let (mut available, unlisted) = configured_attributes(&config.authn);
             for source in &sources {
                 source.visit_attributes(&mut |name| {
@@ -57,7 +58,6 @@ impl Admin {
             }
         })
         .await
-    }
 }
 
 /// Returns the configured attribute names, and the sources from which all attributes are read.

@@ -9,32 +9,35 @@ use axum::response::{IntoResponse as _, Response};
 
 use super::Admin;
 use super::access::Actor;
+use super::accounts::AccountLookup;
 use super::documents::change_error_response;
 use super::ownership::{
-    OwnerLookupError, PAGE_SIZE, PageCursor, UserListRequest, lookup_error_response,
+    OwnerLookupError, PAGE_SIZE, PageCursor, UserListRequest, check_name_ownership,
+    lookup_error_response,
 };
 use castor_api::factors::{FactorsCleaned, OwnerStatus, OwnershipEntry, OwnershipReport};
 use castor_audit::AuditAction;
-use castor_cluster::documents::DocumentChangeError;
+use castor_cluster::documents::{DocumentChangeError, Documents};
 use castor_sso::consents::{ConsentRecord, ConsentStore};
 use castor_sso::factors::account_source;
 use castor_user::UserName;
 
-impl Admin {
-    fn consents(&self) -> Option<ConsentStore> {
-        let documents = self.documents.clone();
-        documents
-            .filter(|store| store.is_caught_up())
-            .map(ConsentStore::new)
-    }
+fn consent_store(documents: Option<&Documents>) -> Option<ConsentStore> {
+    documents
+        .filter(|store| store.is_caught_up())
+        .cloned()
+        .map(ConsentStore::new)
+}
 
-    async fn is_consent_orphaned(&self, record: &ConsentRecord) -> Result<bool, OwnerLookupError> {
-        let lookup = self.check_name_ownership((record.user.as_str(), &record.owner));
-        Ok(!matches!(
-            lookup.await?.0,
-            OwnerStatus::Same | OwnerStatus::SourceNotConfigured(_)
-        ))
-    }
+async fn is_consent_orphaned(
+    accounts: &AccountLookup,
+    record: &ConsentRecord,
+) -> Result<bool, OwnerLookupError> {
+    let lookup = check_name_ownership(accounts, (record.user.as_str(), &record.owner));
+    Ok(!matches!(
+        lookup.await?.0,
+        OwnerStatus::Same | OwnerStatus::SourceNotConfigured(_)
+    ))
 }
 
 /// `GET /admin/v1/consents/owners`: consent records whose owner no longer has the user name.
@@ -43,13 +46,14 @@ pub(super) async fn list(
     Extension(actor): Extension<Actor>,
     Query(PageCursor { after }): Query<PageCursor>,
 ) -> Response {
-    let Some(consents) = admin.consents() else {
+    let Some(consents) = consent_store(admin.cluster_documents()) else {
         return change_error_response(&DocumentChangeError::NotReady);
     };
     if after.is_empty() {
         admin.audit_action(&actor, AuditAction::ConsentsListed, "owners".to_owned());
     }
     let (records, next) = match admin
+        .scanner
         .run_scan(move |_| consents.list_page(&after, PAGE_SIZE))
         .await
     {
@@ -64,7 +68,7 @@ pub(super) async fn list(
     for record in records {
         let source = account_source(&record.owner).to_owned();
         *report.sources.entry(source.clone()).or_default() += 1;
-        match admin.is_consent_orphaned(&record).await {
+        match is_consent_orphaned(&admin.accounts, &record).await {
             Ok(true) => report.users.push(OwnershipEntry {
                 user: record.user.into(),
                 owner: OwnerStatus::Gone,
@@ -84,7 +88,7 @@ pub(super) async fn clean(
     Extension(actor): Extension<Actor>,
     Json(UserListRequest { users }): Json<UserListRequest>,
 ) -> Response {
-    let Some(consents) = admin.consents() else {
+    let Some(consents) = consent_store(admin.cluster_documents()) else {
         return change_error_response(&DocumentChangeError::NotReady);
     };
     let mut removed = Vec::new();
@@ -93,7 +97,7 @@ pub(super) async fn clean(
         .iter()
         .filter_map(|user| consents.find_by_name(&UserName::from_stored(user)))
     {
-        match admin.is_consent_orphaned(&record).await {
+        match is_consent_orphaned(&admin.accounts, &record).await {
             Ok(true) => {}
             Ok(false) => continue,
             Err(error) => return lookup_error_response(&error),

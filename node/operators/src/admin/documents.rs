@@ -1,6 +1,7 @@
 //! The endpoints for service definitions and settings that are stored in the cluster.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Extension, Path, State};
@@ -16,11 +17,12 @@ use castor_api::documents::{
     ChangePreview, DocumentChangeRequest as ChangeRequest, DocumentHistory, DocumentList,
     DocumentVersionInfo, DocumentsChanged,
 };
-use castor_audit::AuditAction;
+use castor_audit::{Audit, AuditAction};
 use castor_cluster::documents::{
     DocumentChange, DocumentChangeError, Documents, Precondition, SERVICE, SETTING, SavedChanges,
     describe_version,
 };
+use castor_services::ServiceRegistry;
 use castor_services::duplicates::{self, ServiceIdentity};
 
 /// The maximum number of documents in one request.
@@ -39,129 +41,117 @@ fn parse_kind(name: &str) -> Option<&'static str> {
     }
 }
 
-impl Admin {
-    pub(super) fn documents(&self) -> Result<&Documents, Box<Response>> {
-        let missing = || error_response(StatusCode::NOT_FOUND, "this node keeps no documents");
-        self.documents.as_ref().ok_or_else(|| Box::new(missing()))
-    }
-
-    /// Returns the document store, if this node has one.
-    pub(crate) fn cluster_documents(&self) -> Option<&Documents> {
-        self.documents.as_ref()
-    }
-
-    /// Stores and audits an operator's changes, and waits until this node has applied them.
-    ///
-    /// # Errors
-    /// [`DocumentChangeError`].
-    pub(crate) async fn apply_changes(
-        &self,
-        documents: &Documents,
-        actor: &Actor,
-        changes: Vec<DocumentChange>,
-    ) -> Result<SavedChanges, DocumentChangeError> {
-        let (changes, providers) = self.reject_duplicate_sps(documents, changes).await?;
-        let pending = &self.services.reservations;
-        let changed: HashSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
-        pending.release_changed(&changed, &providers);
-        pending
-            .reserve(&providers)
-            .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
-        let saved = documents.commit(changes, &actor.name).await;
-        let mut saved = saved.inspect_err(|_| pending.release(&providers))?;
-        for version in &saved.versions {
-            let DocumentId { kind, key } = version.id();
-            let action = match (kind.as_str(), version.content()) {
-                (SERVICE, Some(_)) => AuditAction::ServiceSaved,
-                (SERVICE, None) => AuditAction::ServiceDeleted,
-                _ => AuditAction::SettingChanged,
-            };
-            self.audit_action(actor, action, format!("{key}, version {}", version.stamp()));
-        }
-        if let Err(error) = documents.wait_until_applied().await {
-            saved.notes.push(error.to_string());
-        }
-        Ok(saved)
-    }
-
-    /// Returns the document store and the parsed changes, or an error response.
-    fn prepare_changes(
-        &self,
-        kind: &str,
-        requests: Vec<ChangeRequest>,
-    ) -> Result<(Documents, Vec<DocumentChange>), Box<Response>> {
-        let kind = parse_kind(kind).ok_or_else(|| Box::new(unknown_kind()))?;
-        let documents = self.documents()?.clone();
-        let changes = parse_changes(kind, requests);
-        let changes = changes
-            .map_err(|message| Box::new(error_response(StatusCode::BAD_REQUEST, message)))?;
-        Ok((documents, changes))
-    }
-
-    /// Fails if the changes would give a SAML SP a second definition. Otherwise returns them with
-    /// their SP definitions.
-    async fn reject_duplicate_sps(
-        &self,
-        documents: &Documents,
-        changes: Vec<DocumentChange>,
-    ) -> Result<(Vec<DocumentChange>, Vec<ServiceIdentity>), DocumentChangeError> {
-        let (admin, store) = (self.clone(), documents.clone());
-        // This may parse thousands of definitions.
-        let job = tokio::task::spawn_blocking(move || {
-            let (duplicates, providers) = admin.find_duplicate_sps(&store, &changes);
-            match duplicates.as_slice() {
-                [] => Ok((changes, providers)),
-                duplicates => Err(DocumentChangeError::Rejected(duplicates.join("\n"))),
-            }
-        });
-        let join_error =
-            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
-        job.await.map_err(join_error)?
-    }
-
-    /// Returns a message for each duplicate SP definition that the changes would create, and all SP
-    /// definitions in the changes.
-    fn find_duplicate_sps(
-        &self,
-        documents: &Documents,
-        changes: &[DocumentChange],
-    ) -> (Vec<String>, Vec<ServiceIdentity>) {
-        let parse =
-            |id: &DocumentId, content: Option<&str>| ServiceIdentity::parse(&id.key, content?);
-        let changes = changes.iter().filter(|change| change.id.kind == SERVICE);
-        let providers = changes
-            .clone()
-            .filter_map(|item| parse(&item.id, item.content.as_deref()));
-        let providers: Vec<ServiceIdentity> = providers.collect();
-        if providers.is_empty() {
-            return (Vec::new(), providers);
-        }
-        let stored: Vec<DocumentVersion> = documents
-            .versions()
-            .read()
-            .by_kind(SERVICE)
-            .cloned()
-            .collect();
-        let may_be_duplicate = |text: &str| {
-            providers.len() > MAX_PREFILTERED_CHANGES
-                || providers.iter().any(|item| item.may_appear_in(text))
+/// Stores and audits an operator's changes, and waits until this node has applied them.
+///
+/// # Errors
+/// [`DocumentChangeError`].
+pub(crate) async fn apply_changes(
+    services: &Arc<ServiceRegistry>,
+    audit: &Audit,
+    documents: &Documents,
+    actor: &Actor,
+    changes: Vec<DocumentChange>,
+) -> Result<SavedChanges, DocumentChangeError> {
+    let (changes, providers) = reject_duplicate_sps(services, documents, changes).await?;
+    let pending = &services.reservations;
+    let changed: HashSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
+    pending.release_changed(&changed, &providers);
+    pending
+        .reserve(&providers)
+        .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
+    let saved = documents.commit(changes, &actor.name).await;
+    let mut saved = saved.inspect_err(|_| pending.release(&providers))?;
+    for version in &saved.versions {
+        let DocumentId { kind, key } = version.id();
+        let action = match (kind.as_str(), version.content()) {
+            (SERVICE, Some(_)) => AuditAction::ServiceSaved,
+            (SERVICE, None) => AuditAction::ServiceDeleted,
+            _ => AuditAction::SettingChanged,
         };
-        let stored = stored
-            .iter()
-            .filter(|item| item.content().is_some_and(may_be_duplicate))
-            .filter_map(|item| parse(item.id(), item.content()));
-        let snapshot = self.services.snapshot();
-        let files = snapshot
-            .iter()
-            .filter(|item| snapshot.source_file(item.id).is_some());
-        let files = files.filter_map(|service| ServiceIdentity::from_service(service));
-        let existing: Vec<ServiceIdentity> = stored.chain(files).collect();
-        let changed = changes.map(|change| change.id.key.clone()).collect();
-        (
-            duplicates::find_conflicts(&existing, &changed, &providers),
-            providers,
-        )
+        actor.audit(audit, action, format!("{key}, version {}", version.stamp()));
     }
+    if let Err(error) = documents.wait_until_applied().await {
+        saved.notes.push(error.to_string());
+    }
+    Ok(saved)
+}
+
+/// Returns the document store and the parsed changes, or an error response.
+fn prepare_changes(
+    admin: &Admin,
+    kind: &str,
+    requests: Vec<ChangeRequest>,
+) -> Result<(Documents, Vec<DocumentChange>), Box<Response>> {
+    let kind = parse_kind(kind).ok_or_else(|| Box::new(unknown_kind()))?;
+    let documents = admin.documents()?.clone();
+    let changes = parse_changes(kind, requests);
+    let changes =
+        changes.map_err(|message| Box::new(error_response(StatusCode::BAD_REQUEST, message)))?;
+    Ok((documents, changes))
+}
+
+/// Fails if the changes would give a SAML SP a second definition. Otherwise returns them with
+/// their SP definitions.
+async fn reject_duplicate_sps(
+    services: &Arc<ServiceRegistry>,
+    documents: &Documents,
+    changes: Vec<DocumentChange>,
+) -> Result<(Vec<DocumentChange>, Vec<ServiceIdentity>), DocumentChangeError> {
+    let (services, store) = (Arc::clone(services), documents.clone());
+    // This may parse thousands of definitions.
+    let job = tokio::task::spawn_blocking(move || {
+        let (duplicates, providers) = find_duplicate_sps(&services, &store, &changes);
+        match duplicates.as_slice() {
+            [] => Ok((changes, providers)),
+            duplicates => Err(DocumentChangeError::Rejected(duplicates.join("\n"))),
+        }
+    });
+    let join_error =
+        |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+    job.await.map_err(join_error)?
+}
+
+/// Returns a message for each duplicate SP definition that the changes would create, and all SP
+/// definitions in the changes.
+fn find_duplicate_sps(
+    services: &ServiceRegistry,
+    documents: &Documents,
+    changes: &[DocumentChange],
+) -> (Vec<String>, Vec<ServiceIdentity>) {
+    let parse = |id: &DocumentId, content: Option<&str>| ServiceIdentity::parse(&id.key, content?);
+    let changes = changes.iter().filter(|change| change.id.kind == SERVICE);
+    let providers = changes
+        .clone()
+        .filter_map(|item| parse(&item.id, item.content.as_deref()));
+    let providers: Vec<ServiceIdentity> = providers.collect();
+    if providers.is_empty() {
+        return (Vec::new(), providers);
+    }
+    let stored: Vec<DocumentVersion> = documents
+        .versions()
+        .read()
+        .by_kind(SERVICE)
+        .cloned()
+        .collect();
+    let may_be_duplicate = |text: &str| {
+        providers.len() > MAX_PREFILTERED_CHANGES
+            || providers.iter().any(|item| item.may_appear_in(text))
+    };
+    let stored = stored
+        .iter()
+        .filter(|item| item.content().is_some_and(may_be_duplicate))
+        .filter_map(|item| parse(item.id(), item.content()));
+    let snapshot = services.snapshot();
+    let files = snapshot
+        .iter()
+        .filter(|item| snapshot.source_file(item.id).is_some());
+    let files = files.filter_map(|service| ServiceIdentity::from_service(service));
+    let existing: Vec<ServiceIdentity> = stored.chain(files).collect();
+    let changed = changes.map(|change| change.id.key.clone()).collect();
+    (
+        duplicates::find_conflicts(&existing, &changed, &providers),
+        providers,
+    )
 }
 
 pub(super) fn change_error_response(error: &DocumentChangeError) -> Response {
@@ -262,13 +252,15 @@ pub(super) async fn change(
     Path(kind): Path<String>,
     Json(requests): Json<Vec<ChangeRequest>>,
 ) -> Response {
-    let (documents, changes) = match admin.prepare_changes(&kind, requests) {
+    let (documents, changes) = match prepare_changes(&admin, &kind, requests) {
         Ok(requests) => requests,
         Err(response) => return *response,
     };
     let keys: BTreeSet<String> = changes.iter().map(|change| change.id.key.clone()).collect();
     // Use a separate task, so that the change is audited even if the client disconnects.
-    let job = tokio::spawn(async move { admin.apply_changes(&documents, &actor, changes).await });
+    let job = tokio::spawn(async move {
+        apply_changes(&admin.services, &admin.audit, &documents, &actor, changes).await
+    });
     match job.await {
         Ok(Ok(saved)) => saved_response(keys.len(), &saved),
         Ok(Err(error)) => change_error_response(&error),
@@ -282,11 +274,11 @@ pub(super) async fn preview(
     Path(kind): Path<String>,
     Json(requests): Json<Vec<ChangeRequest>>,
 ) -> Response {
-    let (documents, changes) = match admin.prepare_changes(&kind, requests) {
+    let (documents, changes) = match prepare_changes(&admin, &kind, requests) {
         Ok(requests) => requests,
         Err(response) => return *response,
     };
-    let result = match admin.reject_duplicate_sps(&documents, changes).await {
+    let result = match reject_duplicate_sps(&admin.services, &documents, changes).await {
         Ok((changes, _)) => documents.dry_run(changes).await,
         Err(error) => Err(error),
     };

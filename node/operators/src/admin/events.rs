@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use castor_proto::ids::{NodeName, WallMs};
 use serde::{Deserialize, Serialize};
 
+use super::peers::query_peers;
 use super::{Admin, AdminError};
-use castor_audit::{AuditAction, MAX_RECENT_EVENTS};
+use castor_audit::{Audit, AuditAction, MAX_RECENT_EVENTS};
 use castor_cluster::peer_query::PeerQueries;
 
 const QUERY_TOPIC: &str = "events";
@@ -34,41 +35,41 @@ pub(crate) struct AuditEventCounts {
     pub(crate) unresponsive: Vec<NodeName>,
 }
 
-impl Admin {
-    pub(super) fn serve_event_queries(&self, queries: &PeerQueries) {
-        let admin = self.clone();
-        queries.register(QUERY_TOPIC, move |_, (): ()| {
-            let recent = admin.local_events();
-            async move { recent }
-        });
-    }
+pub(super) fn serve_event_queries(audit: &Audit, queries: &PeerQueries) {
+    let audit = audit.clone();
+    queries.register(QUERY_TOPIC, move |_, (): ()| {
+        let recent = local_events(&audit);
+        async move { recent }
+    });
+}
 
-    fn local_events(&self) -> NodeEvents {
-        #[derive(Deserialize)]
-        struct ActionField {
-            action: String,
-        }
-        let buffered = self.audit.recent();
-        let events = buffered.iter().filter_map(|event| {
-            let line: ActionField = serde_json::from_str(&event.json).ok()?;
-            let time = u64::try_from(event.when.as_millisecond()).ok()?;
-            Some((time, line.action))
-        });
-        NodeEvents {
-            events: events.collect(),
-            is_full: buffered.len() >= MAX_RECENT_EVENTS,
-        }
+fn local_events(audit: &Audit) -> NodeEvents {
+    #[derive(Deserialize)]
+    struct ActionField {
+        action: String,
     }
+    let buffered = audit.recent();
+    let events = buffered.iter().filter_map(|event| {
+        let line: ActionField = serde_json::from_str(&event.json).ok()?;
+        let time = u64::try_from(event.when.as_millisecond()).ok()?;
+        Some((time, line.action))
+    });
+    NodeEvents {
+        events: events.collect(),
+        is_full: buffered.len() >= MAX_RECENT_EVENTS,
+    }
+}
 
-    /// Counts the recent events of all nodes.
-    pub(crate) async fn count_events(&self) -> Result<AuditEventCounts, AdminError> {
-        let (mut nodes, unresponsive) = self.query_peers::<NodeEvents>(QUERY_TOPIC, &()).await?;
-        nodes.push(self.local_events());
-        Ok(AuditEventCounts {
-            unresponsive,
-            ..aggregate(&nodes, self.handle.wall_now())
-        })
-    }
+/// Counts the recent events of all nodes.
+pub(crate) async fn count_events(admin: &Admin) -> Result<AuditEventCounts, AdminError> {
+    let (mut nodes, unresponsive) =
+        query_peers::<NodeEvents>(&admin.handle, admin.peer_queries.as_ref(), QUERY_TOPIC, &())
+            .await?;
+    nodes.push(local_events(&admin.audit));
+    Ok(AuditEventCounts {
+        unresponsive,
+        ..aggregate(&nodes, admin.handle.wall_now())
+    })
 }
 
 fn aggregate(nodes: &[NodeEvents], now: WallMs) -> AuditEventCounts {

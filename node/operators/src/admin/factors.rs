@@ -8,10 +8,12 @@ use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::{Actor, SupportAgent};
+use super::accounts::AccountLookup;
 use super::api::error_response;
 use super::documents::change_error_response;
-use super::help_desk::HelpDeskError;
-use super::sessions::{MAX_SESSION_LIMIT, SessionFilter, SessionSelection};
+use super::help_desk::{HelpDeskError, authorize_mfa_change};
+use super::ownership::move_factors_of_renamed_owner;
+use super::sessions::{MAX_SESSION_LIMIT, SessionFilter};
 use super::{Admin, AdminError};
 use castor_api::factors::{
     ApprovalRequired, AuthenticatorSummary, BypassCodeInfo, CompletedMfaReset, DayBypassInfo,
@@ -19,10 +21,11 @@ use castor_api::factors::{
 };
 use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
+use castor_config::LiveConfig;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, key::check_rp_id};
 use castor_sso::factors::operators::{ImportedFactors, MfaResetOutcome, SkippedImports};
-use castor_sso::factors::{MfaManager, MfaReadError, MfaRecord};
+use castor_sso::factors::{MfaManager, MfaRecord};
 use castor_sso::mail::{MfaEvent, MfaNotification};
 use castor_user::{TypedName, UserName};
 use castor_util::clock;
@@ -77,190 +80,175 @@ pub(crate) enum MfaResetResult {
     },
 }
 
-impl Admin {
-    pub(super) fn second_factors(&self) -> Result<&MfaManager, MfaReadError> {
-        self.factors.as_ref().ok_or(MfaReadError::NotReady)
-    }
+/// Returns a user's MFA record, or an empty one if there is none.
+pub(crate) async fn user_factors(
+    admin: &Admin,
+    actor: &Actor,
+    user: &str,
+) -> Result<MfaRecord, AdminError> {
+    let audit_name = admin.accounts.audit_name(user).await;
+    admin.audit_action(
+        actor,
+        AuditAction::SecondFactorsListed,
+        format!("user={audit_name}"),
+    );
+    Ok(admin.second_factors()?.find(&TypedName::new(user))?)
+}
 
-    /// Returns a user's MFA record, or an empty one if there is none.
-    pub(crate) async fn user_factors(
-        &self,
-        actor: &Actor,
-        user: &str,
-    ) -> Result<MfaRecord, AdminError> {
-        let audit_name = self.audit_name(user).await;
-        self.audit_action(
-            actor,
-            AuditAction::SecondFactorsListed,
-            format!("user={audit_name}"),
-        );
-        Ok(self.second_factors()?.find(&TypedName::new(user))?)
-    }
+/// Returns all MFA records, and the number that cannot be decrypted.
+pub(crate) async fn all_factors(
+    admin: &Admin,
+    actor: &Actor,
+) -> Result<(Vec<MfaRecord>, usize), AdminError> {
+    admin.audit_action(
+        actor,
+        AuditAction::SecondFactorsListed,
+        "everybody".to_owned(),
+    );
+    let factors = admin.second_factors()?.clone();
+    Ok(admin
+        .scanner
+        .run_scan(move |_| factors.list_records())
+        .await??)
+}
 
-    /// Returns all MFA records, and the number that cannot be decrypted.
-    pub(crate) async fn all_factors(
-        &self,
-        actor: &Actor,
-    ) -> Result<(Vec<MfaRecord>, usize), AdminError> {
-        self.audit_action(
-            actor,
-            AuditAction::SecondFactorsListed,
-            "everybody".to_owned(),
-        );
-        let factors = self.second_factors()?.clone();
-        Ok(self.run_scan(move |_| factors.list_records()).await??)
-    }
+/// Returns the URL of the account page, or `None` if `http.public_url` is not set.
+pub(crate) fn account_url(config: &LiveConfig) -> Option<String> {
+    let config = config.load();
+    let url = config.http.public_url.as_ref()?;
+    Some(format!("{}{ACCOUNT}", url.0.trim_end_matches('/')))
+}
 
-    /// Returns the URL of the account page, or `None` if `http.public_url` is not set.
-    pub(crate) fn account_url(&self) -> Option<String> {
-        let config = self.config.load();
-        let url = config.http.public_url.as_ref()?;
-        Some(format!("{}{ACCOUNT}", url.0.trim_end_matches('/')))
+/// Returns a reason to suspect that the name is mistyped, which would make a bypass code
+/// useless.
+pub(crate) async fn check_reset_target(
+    factors: Option<&MfaManager>,
+    accounts: &AccountLookup,
+    user: &str,
+) -> Option<MfaUserError> {
+    let record = factors?.find(&TypedName::new(user)).ok()?;
+    if record.is_protected() || record.is_locked_out() || record.pending_reset.is_some() {
+        return None;
     }
+    Some(accounts.classify_unenrolled_user(user).await)
+}
 
-    /// Returns a reason to suspect that the name is mistyped, which would make a bypass code
-    /// useless.
-    pub(crate) async fn check_reset_target(&self, user: &str) -> Option<MfaUserError> {
-        let record = self
-            .second_factors()
-            .ok()?
-            .find(&TypedName::new(user))
-            .ok()?;
-        if record.is_protected() || record.is_locked_out() || record.pending_reset.is_some() {
-            return None;
+/// Like `check_reset_target`, but ignores an earlier bypass code, which may also have been
+/// issued for a mistyped name.
+pub(crate) async fn check_record_owner(
+    accounts: &AccountLookup,
+    record: &MfaRecord,
+) -> Option<MfaUserError> {
+    if record.factors().is_empty() {
+        Some(
+            accounts
+                .classify_unenrolled_user(record.user.as_str())
+                .await,
+        )
+    } else {
+        None
+    }
+}
+
+/// Returns whether the user of a record exists, or `None` if that cannot be determined.
+async fn owner_exists(accounts: &AccountLookup, record: &MfaRecord) -> Option<bool> {
+    match check_record_owner(accounts, record).await {
+        None | Some(MfaUserError::NoFactor) => Some(true),
+        Some(MfaUserError::NoSuchUser) => Some(false),
+        Some(MfaUserError::Unverifiable) => None,
+    }
+}
+
+/// Removes a user's factors, ends the user's sessions, and issues a bypass code for enrollment.
+/// Continues if the client disconnects.
+pub(crate) async fn reset_factors(
+    admin: &Admin,
+    agent: &SupportAgent,
+    user: &TypedName,
+    expected_version: Option<&str>,
+) -> Result<MfaResetResult, HelpDeskError> {
+    let user = authorize_mfa_change(admin, agent, user).await?;
+    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let expected_version = expected_version.map(str::to_owned);
+    let job = tokio::spawn(async move {
+        perform_reset(&admin, &actor, &user, expected_version.as_deref()).await
+    });
+    let join_error =
+        |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+    Ok(job.await.map_err(join_error)??)
+}
+
+async fn perform_reset(
+    admin: &Admin,
+    actor: &Actor,
+    user: &UserName,
+    expected_version: Option<&str>,
+) -> Result<MfaResetResult, DocumentChangeError> {
+    let factors = admin
+        .second_factors()
+        .map_err(|_| DocumentChangeError::NotReady)?;
+    let needs_approval = admin.config.load().factors.reset_needs_two;
+    let expected_version = move_factors_of_renamed_owner(
+        &admin.accounts,
+        factors,
+        (user, expected_version),
+        &actor.identity,
+    );
+    let expected_version = expected_version.await?;
+    let expected_version = expected_version.as_deref();
+    let before = factors.load_record(user);
+    let had_none = before.is_ok_and(|record| record.factors().is_empty());
+    let (owner, bypass_code, until, requested_by) = match factors
+        .reset(user, &actor.identity, (needs_approval, expected_version))
+        .await?
+    {
+        MfaResetOutcome::Conflict => return Ok(MfaResetResult::Conflict),
+        MfaResetOutcome::AwaitingApproval { requested_by } => {
+            let resource = format!("{user}, wanted by {requested_by}");
+            admin.audit_action(actor, AuditAction::MfaResetRequested, resource);
+            return Ok(MfaResetResult::AwaitingApproval(requested_by));
         }
-        Some(self.classify_unenrolled_user(user).await)
-    }
-
-    /// Like `check_reset_target`, but ignores an earlier bypass code, which may also have been
-    /// issued for a mistyped name.
-    pub(crate) async fn check_record_owner(&self, record: &MfaRecord) -> Option<MfaUserError> {
-        if record.factors().is_empty() {
-            Some(self.classify_unenrolled_user(record.user.as_str()).await)
-        } else {
-            None
-        }
-    }
-
-    pub(crate) async fn classify_unenrolled_user(&self, user: &str) -> MfaUserError {
-        let filter = SessionFilter {
-            user: Some(user.to_owned()),
-            limit: Some(1),
-            ..SessionFilter::default()
-        };
-        let sessions = self.find_sessions(&filter, SessionSelection::Any).await;
-        if sessions.is_ok_and(|found| found.total > 0) {
-            return MfaUserError::NoFactor;
-        }
-        let mut problem = MfaUserError::NoSuchUser;
-        for source in &self.account_sources {
-            match source.has_user(user).await {
-                Some(true) => return MfaUserError::NoFactor,
-                Some(false) if source.supports_lookup() => {}
-                _ => problem = MfaUserError::Unverifiable,
-            }
-        }
-        problem
-    }
-
-    /// Returns whether the user of a record exists, or `None` if that cannot be determined.
-    async fn owner_exists(&self, record: &MfaRecord) -> Option<bool> {
-        match self.check_record_owner(record).await {
-            None | Some(MfaUserError::NoFactor) => Some(true),
-            Some(MfaUserError::NoSuchUser) => Some(false),
-            Some(MfaUserError::Unverifiable) => None,
-        }
-    }
-
-    /// Removes a user's factors, ends the user's sessions, and issues a bypass code for enrollment.
-    /// Continues if the client disconnects.
-    pub(crate) async fn reset_factors(
-        &self,
-        agent: &SupportAgent,
-        user: &TypedName,
-        expected_version: Option<&str>,
-    ) -> Result<MfaResetResult, HelpDeskError> {
-        let user = self.authorize_mfa_change(agent, user).await?;
-        let (admin, actor) = (self.clone(), agent.actor.clone());
-        let expected_version = expected_version.map(str::to_owned);
-        let job = tokio::spawn(async move {
-            admin
-                .perform_reset(&actor, &user, expected_version.as_deref())
-                .await
-        });
-        let join_error =
-            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
-        Ok(job.await.map_err(join_error)??)
-    }
-
-    async fn perform_reset(
-        &self,
-        actor: &Actor,
-        user: &UserName,
-        expected_version: Option<&str>,
-    ) -> Result<MfaResetResult, DocumentChangeError> {
-        let factors = self
-            .second_factors()
-            .map_err(|_| DocumentChangeError::NotReady)?;
-        let needs_approval = self.config.load().factors.reset_needs_two;
-        let expected_version =
-            self.move_factors_of_renamed_owner(factors, (user, expected_version), &actor.identity);
-        let expected_version = expected_version.await?;
-        let expected_version = expected_version.as_deref();
-        let before = factors.load_record(user);
-        let had_none = before.is_ok_and(|record| record.factors().is_empty());
-        let (owner, bypass_code, until, requested_by) = match factors
-            .reset(user, &actor.identity, (needs_approval, expected_version))
-            .await?
-        {
-            MfaResetOutcome::Conflict => return Ok(MfaResetResult::Conflict),
-            MfaResetOutcome::AwaitingApproval { requested_by } => {
-                let resource = format!("{user}, wanted by {requested_by}");
-                self.audit_action(actor, AuditAction::MfaResetRequested, resource);
-                return Ok(MfaResetResult::AwaitingApproval(requested_by));
-            }
-            MfaResetOutcome::Done {
-                user: owner,
-                code: bypass_code,
-                until,
-                requested_by,
-            } => (owner, bypass_code, until, requested_by),
-        };
-        let requester = requested_by.map(|requester| format!(", wanted by {requester}"));
-        let resource = format!("{owner}{}", requester.unwrap_or_default());
-        self.audit_action(actor, AuditAction::SecondFactorReset, resource);
-        let notice = MfaNotification {
-            event: if had_none {
-                MfaEvent::EnrollmentCodeIssued
-            } else {
-                MfaEvent::Reset
-            },
-            user: owner.clone(),
-            attributes: Vec::new(),
-            origin: None,
-        };
-        // Each bypass code is a separate event.
-        factors.notify(notice, &format!("reset {until}"));
-        let filter = SessionFilter {
-            user: Some(owner.to_string()),
-            limit: Some(MAX_SESSION_LIMIT),
-            ..SessionFilter::default()
-        };
-        let (sessions_ended, sessions_left) = match self.end_sessions(actor, &filter).await {
-            Ok(ended) => (
-                ended.sessions.len(),
-                ended.failure().is_some() || ended.more,
-            ),
-            Err(_) => (0, true),
-        };
-        Ok(MfaResetResult::Done {
-            owner,
-            bypass_code,
+        MfaResetOutcome::Done {
+            user: owner,
+            code: bypass_code,
             until,
-            sessions_ended,
-            sessions_left,
-        })
-    }
+            requested_by,
+        } => (owner, bypass_code, until, requested_by),
+    };
+    let requester = requested_by.map(|requester| format!(", wanted by {requester}"));
+    let resource = format!("{owner}{}", requester.unwrap_or_default());
+    admin.audit_action(actor, AuditAction::SecondFactorReset, resource);
+    let notice = MfaNotification {
+        event: if had_none {
+            MfaEvent::EnrollmentCodeIssued
+        } else {
+            MfaEvent::Reset
+        },
+        user: owner.clone(),
+        attributes: Vec::new(),
+        origin: None,
+    };
+    // Each bypass code is a separate event.
+    factors.notify(notice, &format!("reset {until}"));
+    let filter = SessionFilter {
+        user: Some(owner.to_string()),
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::default()
+    };
+    let (sessions_ended, sessions_left) = match admin.sessions.end(actor, &filter).await {
+        Ok(ended) => (
+            ended.sessions.len(),
+            ended.failure().is_some() || ended.more,
+        ),
+        Err(_) => (0, true),
+    };
+    Ok(MfaResetResult::Done {
+        owner,
+        bypass_code,
+        until,
+        sessions_ended,
+        sessions_left,
+    })
 }
 
 fn to_mfa_user(record: &MfaRecord, now: u64, factors: Option<&MfaManager>) -> MfaUser {
@@ -313,11 +301,10 @@ pub(super) async fn list(
     Query(query): Query<MfaUserQuery>,
 ) -> Response {
     let found = match &query.user {
-        Some(user) => admin
-            .user_factors(&actor, user)
+        Some(user) => user_factors(&admin, &actor, user)
             .await
             .map(|single| (vec![single], 0)),
-        None => admin.all_factors(&actor).await,
+        None => all_factors(&admin, &actor).await,
     };
     let (records, unreadable) = match found {
         Ok(found) => found,
@@ -331,7 +318,7 @@ pub(super) async fn list(
         .map(|record| to_mfa_user(record, now, admin.factors.as_ref()))
         .collect();
     if let (Some(_), [record], [entry]) = (&query.user, &*records, &mut *users) {
-        entry.known = Some(admin.owner_exists(record).await);
+        entry.known = Some(owner_exists(&admin.accounts, record).await);
     }
     Json(MfaUserList {
         users,
@@ -355,10 +342,10 @@ pub(super) async fn reset(
         );
     }
 
-    if let Some(problem) = admin
-        .check_reset_target(user.as_str())
-        .await
-        .filter(|_| !force)
+    if let Some(problem) =
+        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str())
+            .await
+            .filter(|_| !force)
     {
         let message = format!(
             "{user}: {problem}. Check the spelling. To issue a bypass code for enrolling a first \
@@ -366,7 +353,7 @@ pub(super) async fn reset(
         );
         return error_response(StatusCode::NOT_FOUND, message);
     }
-    match admin.reset_factors(&agent, user, None).await {
+    match reset_factors(&admin, &agent, user, None).await {
         Ok(MfaResetResult::Conflict) => {
             error_response(StatusCode::CONFLICT, "the factors have changed")
         }
@@ -393,7 +380,7 @@ pub(super) async fn reset(
                     code: bypass_code.to_string(),
                     until: clock::format_timestamp(until),
                 },
-                account: admin.account_url(),
+                account: account_url(&admin.config),
                 ended: sessions_ended,
                 sessions_left,
             }),

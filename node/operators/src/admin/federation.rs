@@ -22,14 +22,14 @@ use super::api::error_response;
 use castor_api::federation::{
     FederationCopies, FederationCopy, FederationCopyQuery, IdpMetadataResponse,
 };
-use castor_config::pem;
+use castor_config::{LiveConfig, pem};
 use castor_metadata::mdq_url;
 use castor_outbound::{
     CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient, OutboundRequest,
 };
 use castor_saml_idp::SamlIdp;
-use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
+use castor_services::{RegisteredService, ServiceRegistry};
 use castor_util::clock;
 
 /// Stands for the entity id in the URL of an MDQ server.
@@ -60,7 +60,7 @@ struct FederationSource {
 
 /// `GET /admin/v1/saml/metadata`
 pub(super) async fn show(State(admin): State<Admin>) -> Response {
-    let Some(text) = admin.idp_metadata() else {
+    let Some(text) = idp_metadata(admin.federation.as_ref(), &admin.config) else {
         return no_metadata();
     };
     let services = admin.services.snapshot();
@@ -82,7 +82,8 @@ pub(super) async fn copies(
     State(admin): State<Admin>,
     Json(query): Json<FederationCopyQuery>,
 ) -> Response {
-    let id = admin.idp_metadata().and_then(|text| entity_id(&text));
+    let id =
+        idp_metadata(admin.federation.as_ref(), &admin.config).and_then(|text| entity_id(&text));
     let (Some(id), Some(federation)) = (id, admin.federation.clone()) else {
         return no_metadata();
     };
@@ -91,7 +92,7 @@ pub(super) async fn copies(
     let sources = match query.url {
         Some(url) => vec![FederationSource { url, signers }],
         None => {
-            let servers = spawn_blocking(move || admin.mdq_servers());
+            let servers = spawn_blocking(move || mdq_servers(&admin.services));
             servers.await.unwrap_or_default()
         }
     };
@@ -133,50 +134,47 @@ fn released_categories(service: &RegisteredService) -> Vec<String> {
         .collect()
 }
 
-impl Admin {
-    fn idp_metadata(&self) -> Option<String> {
-        let federation = self.federation.as_ref()?;
-        federation.saml.metadata(&self.config.load())
-    }
+fn idp_metadata(federation: Option<&FederationClient>, config: &LiveConfig) -> Option<String> {
+    federation?.saml.metadata(&config.load())
+}
 
-    /// Returns whether the institution is configured as a current or prospective federation member.
-    pub(super) fn is_in_federation(&self) -> bool {
-        let federation = &self.config.load().federation;
-        federation.organization.name.is_some() || !federation.categories.is_empty()
-    }
+/// Returns whether the institution is configured as a current or prospective federation member.
+pub(super) fn is_in_federation(config: &LiveConfig) -> bool {
+    let federation = &config.load().federation;
+    federation.organization.name.is_some() || !federation.categories.is_empty()
+}
 
-    /// Returns the MDQ servers of the definitions. If some definitions release by category, only
-    /// their servers are considered federations. Blocks on file I/O.
-    fn mdq_servers(&self) -> Vec<FederationSource> {
-        let (mut federations, mut others) = (BTreeSet::new(), BTreeSet::new());
-        for service in self.services.snapshot().iter() {
-            let Some(metadata) = service.saml.as_ref().map(|saml| &saml.metadata) else {
+/// Returns the MDQ servers of the definitions. If some definitions release by category, only
+/// their servers are considered federations. Blocks on file I/O.
+fn mdq_servers(services: &ServiceRegistry) -> Vec<FederationSource> {
+    let (mut federations, mut others) = (BTreeSet::new(), BTreeSet::new());
+    for service in services.snapshot().iter() {
+        let Some(metadata) = service.saml.as_ref().map(|saml| &saml.metadata) else {
+            continue;
+        };
+        for source in &metadata.sources {
+            let MetadataSource::Query(url) = source else {
                 continue;
             };
-            for source in &metadata.sources {
-                let MetadataSource::Query(url) = source else {
-                    continue;
-                };
-                let signers = metadata.signature.as_ref().map(|signature| {
-                    let path = &signature.certificate;
-                    let text = pem::read_certificate_text(path);
-                    text.map_err(|error| format!("{}: {error}", path.display()))
-                });
-                let url = url.clone();
-                if released_categories(service).is_empty() {
-                    others.insert(FederationSource { url, signers })
-                } else {
-                    federations.insert(FederationSource { url, signers })
-                };
-            }
+            let signers = metadata.signature.as_ref().map(|signature| {
+                let path = &signature.certificate;
+                let text = pem::read_certificate_text(path);
+                text.map_err(|error| format!("{}: {error}", path.display()))
+            });
+            let url = url.clone();
+            if released_categories(service).is_empty() {
+                others.insert(FederationSource { url, signers })
+            } else {
+                federations.insert(FederationSource { url, signers })
+            };
         }
-        let servers = if federations.is_empty() {
-            others
-        } else {
-            federations
-        };
-        servers.into_iter().take(MAX_MDQ_SERVERS).collect()
     }
+    let servers = if federations.is_empty() {
+        others
+    } else {
+        federations
+    };
+    servers.into_iter().take(MAX_MDQ_SERVERS).collect()
 }
 
 impl FederationSource {

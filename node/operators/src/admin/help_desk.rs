@@ -19,9 +19,10 @@ use castor_api::factors::{ApprovalRequired, BypassCodeInfo, BypassCodeResponse, 
 use castor_api::status::BriefStatus;
 use castor_audit::AuditAction;
 use castor_authn::conflicts::CaseVariantOwner;
-use castor_authn::{AccountCheck, AuthnRejection};
+use castor_authn::{AccountCheck, AuthenticatorChain, AuthnRejection};
 use castor_cluster::documents::DocumentChangeError;
 use castor_config::UserSelector;
+use castor_replication::driver::ReplicationHandle;
 use castor_services::roles::OperatorRoles;
 use castor_services::rules::Truth;
 use castor_sso::factors::MfaRecord;
@@ -80,259 +81,257 @@ const MAX_INSPECTED_SESSIONS: usize = 100;
 const SWEEP_DELAY: Duration = Duration::from_secs(5);
 const MAX_SWEEP_ATTEMPTS: usize = 12;
 
-impl Admin {
-    /// Resolves the user name, and checks that the operator may reset or bypass this user's
-    /// factors.
-    ///
-    /// *Security*: the help desk could otherwise take over an administrator's account.
-    ///
-    /// # Errors
-    /// [`HelpDeskError`].
-    pub(super) async fn authorize_mfa_change(
-        &self,
-        agent: &SupportAgent,
-        typed: &TypedName,
-    ) -> Result<UserName, HelpDeskError> {
-        if agent.is_help_desk {
-            match self.is_operator(typed.as_str()).await {
-                _ if typed.key() == UserKey::new(&agent.actor.identity) => {
-                    return Err(HelpDeskError::OwnAccount);
-                }
-                Some(false) => {}
-                Some(true) => return Err(HelpDeskError::PrivilegedUser(typed.to_string())),
-                None => return Err(HelpDeskError::RoleUnknown(typed.to_string())),
+/// Resolves the user name, and checks that the operator may reset or bypass this user's
+/// factors.
+///
+/// *Security*: the help desk could otherwise take over an administrator's account.
+///
+/// # Errors
+/// [`HelpDeskError`].
+pub(super) async fn authorize_mfa_change(
+    admin: &Admin,
+    agent: &SupportAgent,
+    typed: &TypedName,
+) -> Result<UserName, HelpDeskError> {
+    if agent.is_help_desk {
+        match is_operator(admin, typed.as_str()).await {
+            _ if typed.key() == UserKey::new(&agent.actor.identity) => {
+                return Err(HelpDeskError::OwnAccount);
             }
+            Some(false) => {}
+            Some(true) => return Err(HelpDeskError::PrivilegedUser(typed.to_string())),
+            None => return Err(HelpDeskError::RoleUnknown(typed.to_string())),
         }
-        self.find_factor_owner(typed).await
     }
+    find_factor_owner(admin, typed).await
+}
 
-    /// Resolves a typed name to the user name of the MFA record.
-    pub(crate) async fn find_factor_owner(
-        &self,
-        typed: &TypedName,
-    ) -> Result<UserName, HelpDeskError> {
-        let record = self
-            .second_factors()
-            .and_then(|factors| factors.find(typed))
-            .map_err(DocumentChangeError::from)?;
-        if self.is_ambiguous_name(typed, &record).await {
-            if !record.is_in_use() {
-                return Ok(castor_sso::factors::MfaManager::new_record_name(typed));
-            }
-            return Err(HelpDeskError::AmbiguousName(record.user.into()));
+/// Resolves a typed name to the user name of the MFA record.
+pub(crate) async fn find_factor_owner(
+    admin: &Admin,
+    typed: &TypedName,
+) -> Result<UserName, HelpDeskError> {
+    let record = admin
+        .second_factors()
+        .and_then(|factors| factors.find(typed))
+        .map_err(DocumentChangeError::from)?;
+    if is_ambiguous_name(admin.chain.as_ref(), &admin.handle, typed, &record).await {
+        if !record.is_in_use() {
+            return Ok(castor_sso::factors::MfaManager::new_record_name(typed));
         }
-        Ok(record.user)
+        return Err(HelpDeskError::AmbiguousName(record.user.into()));
     }
+    Ok(record.user)
+}
 
-    /// Returns whether the typed name may belong to another account than the record that it
-    /// matches.
-    async fn is_ambiguous_name(&self, typed: &TypedName, record: &MfaRecord) -> bool {
-        let Some(chain) = self
-            .chain
-            .as_ref()
-            .filter(|_| record.user.as_str() != typed.as_str())
-        else {
-            return false;
-        };
-        match chain.check_by_name(typed.as_str()).await {
-            AccountCheck::Allowed(account) => match chain
-                .find_case_variant_owner(record.user.as_str(), &account.principal.name)
-                .await
-            {
-                CaseVariantOwner::SameAccount => return false,
-                CaseVariantOwner::OtherAccount | CaseVariantOwner::Unavailable => return true,
-                CaseVariantOwner::NotFound => {}
-            },
-            AccountCheck::Denied(AuthnRejection::UnknownUser) => {}
-            AccountCheck::Denied(_) | AccountCheck::Unavailable => return true,
-        }
-        // For a source that cannot be searched, only a session proves that it has the name.
-        record.is_self_enrolled && !self.handle.store().sessions_of(typed.as_str()).is_empty()
-    }
-
-    /// Returns whether a user is in `console.admins` or `console.viewers`, or `None` if that cannot
-    /// be determined.
-    pub(super) async fn is_operator(&self, user: &str) -> Option<bool> {
-        let config = self.config.load_full();
-        let operators = || config.console.admins.iter().chain(&config.console.viewers);
-        let record = self
-            .second_factors()
-            .ok()?
-            .find(&TypedName::new(user))
-            .ok()?;
-        let has_name = |name: &str| {
-            [user, record.user.as_str()]
-                .iter()
-                .any(|entry| UserKey::new(entry) == UserKey::new(name))
-        };
-        if operators().any(|entry| matches!(entry, UserSelector::Name(name) if has_name(name))) {
-            return Some(true);
-        }
-        if operators().all(|entry| matches!(entry, UserSelector::Name(_))) {
-            return Some(false);
-        }
-        let upstream_roles = self
-            .second_factors()
-            .ok()?
-            .upstream_roles(&record.user)
-            .ok()?;
-        let is_configured = |idp: &String| {
-            config
-                .authn
-                .upstream
-                .0
-                .iter()
-                .any(|entry| entry.name == *idp && entry.grants_rights)
-        };
-        let mut granted = upstream_roles
-            .iter()
-            .filter(|(idp, _)| is_configured(idp))
-            .flat_map(|(_, granted)| granted);
-        if granted.any(|(attribute, value)| operators().any(|entry| matches!(entry, UserSelector::Attribute { attribute: a, value: v } if a == attribute && v == value))) {
-   return Some(true);
- }
-        let filter = SessionFilter {
-            user: Some(record.user.to_string()),
-            limit: Some(MAX_INSPECTED_SESSIONS),
-            ..SessionFilter::default()
-        };
-        let found = self
-            .find_sessions(&filter, SessionSelection::LastUsed)
-            .await
-            .ok()?;
-        let in_sessions = found
-            .sessions
-            .iter()
-            .map(|session| {
-                OperatorRoles::for_user(&session.tgt.principal, &config).exceeds_help_desk()
-            })
-            .max();
-        let is_operator = match self
-            .chain
-            .as_ref()?
-            .check_by_name(record.user.as_str())
+/// Returns whether the typed name may belong to another account than the record that it
+/// matches.
+async fn is_ambiguous_name(
+    chain: Option<&AuthenticatorChain>,
+    handle: &ReplicationHandle,
+    typed: &TypedName,
+    record: &MfaRecord,
+) -> bool {
+    let Some(chain) = chain.filter(|_| record.user.as_str() != typed.as_str()) else {
+        return false;
+    };
+    match chain.check_by_name(typed.as_str()).await {
+        AccountCheck::Allowed(account) => match chain
+            .find_case_variant_owner(record.user.as_str(), &account.principal.name)
             .await
         {
-            _ if in_sessions == Some(Truth::True) => Truth::True,
-            AccountCheck::Allowed(account) => {
-                OperatorRoles::for_user(&to_principal(*account), &config).exceeds_help_desk()
-            }
-            // Some directories return attributes only at login, so use those of the sessions.
-            AccountCheck::Denied(_) => in_sessions?,
-            // *Security*: the user may have become an administrator since the last login.
-            AccountCheck::Unavailable => Truth::Unknown,
-        };
-        (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
+            CaseVariantOwner::SameAccount => return false,
+            CaseVariantOwner::OtherAccount | CaseVariantOwner::Unavailable => return true,
+            CaseVariantOwner::NotFound => {}
+        },
+        AccountCheck::Denied(AuthnRejection::UnknownUser) => {}
+        AccountCheck::Denied(_) | AccountCheck::Unavailable => return true,
     }
+    // For a source that cannot be searched, only a session proves that it has the name.
+    record.is_self_enrolled && !handle.store().sessions_of(typed.as_str()).is_empty()
+}
 
-    /// Issues a day bypass code. Continues if the client disconnects.
-    pub(crate) async fn issue_day_bypass(
-        &self,
-        agent: &SupportAgent,
-        user: &TypedName,
-    ) -> Result<BypassCodeOutcome, HelpDeskError> {
-        let user = self.authorize_mfa_change(agent, user).await?;
-        let (admin, actor) = (self.clone(), agent.actor.clone());
-        let job = tokio::spawn(async move { admin.perform_bypass_issue(&actor, &user).await });
-        let join_error =
-            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
-        Ok(job.await.map_err(join_error)??)
+/// Returns whether a user is in `console.admins` or `console.viewers`, or `None` if that cannot
+/// be determined.
+pub(super) async fn is_operator(admin: &Admin, user: &str) -> Option<bool> {
+    let config = admin.config.load_full();
+    let operators = || config.console.admins.iter().chain(&config.console.viewers);
+    let record = admin
+        .second_factors()
+        .ok()?
+        .find(&TypedName::new(user))
+        .ok()?;
+    let has_name = |name: &str| {
+        [user, record.user.as_str()]
+            .iter()
+            .any(|entry| UserKey::new(entry) == UserKey::new(name))
+    };
+    if operators().any(|entry| matches!(entry, UserSelector::Name(name) if has_name(name))) {
+        return Some(true);
     }
+    if operators().all(|entry| matches!(entry, UserSelector::Name(_))) {
+        return Some(false);
+    }
+    let upstream_roles = admin
+        .second_factors()
+        .ok()?
+        .upstream_roles(&record.user)
+        .ok()?;
+    let is_configured = |idp: &String| {
+        config
+            .authn
+            .upstream
+            .0
+            .iter()
+            .any(|entry| entry.name == *idp && entry.grants_rights)
+    };
+    let mut granted = upstream_roles
+        .iter()
+        .filter(|(idp, _)| is_configured(idp))
+        .flat_map(|(_, granted)| granted);
+    if granted.any(|(attribute, value)| operators().any(|entry| matches!(entry, UserSelector::Attribute { attribute: a, value: v } if a == attribute && v == value))) {
+   return Some(true);
+ }
+    let filter = SessionFilter {
+        user: Some(record.user.to_string()),
+        limit: Some(MAX_INSPECTED_SESSIONS),
+        ..SessionFilter::default()
+    };
+    let found = admin
+        .sessions
+        .find(&filter, SessionSelection::LastUsed)
+        .await
+        .ok()?;
+    let in_sessions = found
+        .sessions
+        .iter()
+        .map(|session| OperatorRoles::for_user(&session.tgt.principal, &config).exceeds_help_desk())
+        .max();
+    let is_operator = match admin
+        .chain
+        .as_ref()?
+        .check_by_name(record.user.as_str())
+        .await
+    {
+        _ if in_sessions == Some(Truth::True) => Truth::True,
+        AccountCheck::Allowed(account) => {
+            OperatorRoles::for_user(&to_principal(*account), &config).exceeds_help_desk()
+        }
+        // Some directories return attributes only at login, so use those of the sessions.
+        AccountCheck::Denied(_) => in_sessions?,
+        // *Security*: the user may have become an administrator since the last login.
+        AccountCheck::Unavailable => Truth::Unknown,
+    };
+    (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
+}
 
-    async fn perform_bypass_issue(
-        &self,
-        actor: &Actor,
-        user: &UserName,
-    ) -> Result<BypassCodeOutcome, DocumentChangeError> {
-        let factors = self
-            .second_factors()
-            .map_err(|_| DocumentChangeError::NotReady)?;
-        // Like a reset, this grants access without the factor.
-        let needs_approval = self.config.load().factors.reset_needs_two;
-        let outcome = factors
-            .issue_bypass_code(user, &actor.identity, needs_approval)
-            .await?;
-        match &outcome {
-            BypassCodeOutcome::NoFactor => {}
-            BypassCodeOutcome::AwaitingApproval { requested_by } => {
-                let resource = format!("{user}, wanted by {requested_by}");
-                self.audit_action(actor, AuditAction::DayBypassRequested, resource);
-            }
-            BypassCodeOutcome::Issued {
-                user: owner,
-                until,
-                requested_by,
-                ..
-            } => {
-                let requester = requested_by.as_ref();
-                let requester = requester.map(|requester| format!(", wanted by {requester}"));
-                let resource = format!("{owner}{}", requester.unwrap_or_default());
-                self.audit_action(actor, AuditAction::DayBypassIssued, resource);
-                let notice = MfaNotification {
-                    event: MfaEvent::BypassCodeIssued,
-                    user: owner.clone(),
-                    attributes: Vec::new(),
-                    origin: None,
-                };
-                factors.notify(notice, &format!("day pass {until}"));
+/// Issues a day bypass code. Continues if the client disconnects.
+pub(crate) async fn issue_day_bypass(
+    admin: &Admin,
+    agent: &SupportAgent,
+    user: &TypedName,
+) -> Result<BypassCodeOutcome, HelpDeskError> {
+    let user = authorize_mfa_change(admin, agent, user).await?;
+    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let job = tokio::spawn(async move { perform_bypass_issue(&admin, &actor, &user).await });
+    let join_error =
+        |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+    Ok(job.await.map_err(join_error)??)
+}
+
+async fn perform_bypass_issue(
+    admin: &Admin,
+    actor: &Actor,
+    user: &UserName,
+) -> Result<BypassCodeOutcome, DocumentChangeError> {
+    let factors = admin
+        .second_factors()
+        .map_err(|_| DocumentChangeError::NotReady)?;
+    // Like a reset, this grants access without the factor.
+    let needs_approval = admin.config.load().factors.reset_needs_two;
+    let outcome = factors
+        .issue_bypass_code(user, &actor.identity, needs_approval)
+        .await?;
+    match &outcome {
+        BypassCodeOutcome::NoFactor => {}
+        BypassCodeOutcome::AwaitingApproval { requested_by } => {
+            let resource = format!("{user}, wanted by {requested_by}");
+            admin.audit_action(actor, AuditAction::DayBypassRequested, resource);
+        }
+        BypassCodeOutcome::Issued {
+            user: owner,
+            until,
+            requested_by,
+            ..
+        } => {
+            let requester = requested_by.as_ref();
+            let requester = requester.map(|requester| format!(", wanted by {requester}"));
+            let resource = format!("{owner}{}", requester.unwrap_or_default());
+            admin.audit_action(actor, AuditAction::DayBypassIssued, resource);
+            let notice = MfaNotification {
+                event: MfaEvent::BypassCodeIssued,
+                user: owner.clone(),
+                attributes: Vec::new(),
+                origin: None,
+            };
+            factors.notify(notice, &format!("day pass {until}"));
+        }
+    }
+    Ok(outcome)
+}
+
+/// Revokes a day bypass code, and ends the sessions that were started with it. Continues if the
+/// client disconnects.
+pub(crate) async fn revoke_day_bypass(
+    admin: &Admin,
+    agent: &SupportAgent,
+    user: &TypedName,
+) -> Result<BypassRevocation, HelpDeskError> {
+    let user = authorize_mfa_change(admin, agent, user).await?;
+    let (admin, actor) = (admin.clone(), agent.actor.clone());
+    let job = tokio::spawn(async move { perform_bypass_revocation(&admin, &actor, &user).await });
+    let join_error =
+        |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+    Ok(job.await.map_err(join_error)??)
+}
+
+async fn perform_bypass_revocation(
+    admin: &Admin,
+    actor: &Actor,
+    user: &UserName,
+) -> Result<BypassRevocation, DocumentChangeError> {
+    let factors = admin
+        .second_factors()
+        .map_err(|_| DocumentChangeError::NotReady)?;
+    let existed = factors.revoke_bypass_code(user, &actor.identity).await?;
+    if existed {
+        admin.audit_action(actor, AuditAction::DayBypassRevoked, user.to_string());
+    }
+    // Do this even if there was no code, because a previous attempt may have failed to end the
+    // sessions.
+    let filter = SessionFilter {
+        user: Some(factors.load_record(user)?.user.into()),
+        by_day_bypass: true,
+        limit: Some(MAX_SESSION_LIMIT),
+        ..SessionFilter::default()
+    };
+    let ended = admin.sessions.end(actor, &filter).await;
+    // A login whose code was verified just before the revocation creates its session just after
+    // it.
+    let (admin, actor) = (admin.clone(), actor.clone());
+    tokio::spawn(async move {
+        for _ in 0..MAX_SWEEP_ATTEMPTS {
+            sleep(SWEEP_DELAY).await;
+            if admin.sessions.end(&actor, &filter).await.is_ok() {
+                break;
             }
         }
-        Ok(outcome)
-    }
-
-    /// Revokes a day bypass code, and ends the sessions that were started with it. Continues if the
-    /// client disconnects.
-    pub(crate) async fn revoke_day_bypass(
-        &self,
-        agent: &SupportAgent,
-        user: &TypedName,
-    ) -> Result<BypassRevocation, HelpDeskError> {
-        let user = self.authorize_mfa_change(agent, user).await?;
-        let (admin, actor) = (self.clone(), agent.actor.clone());
-        let job = tokio::spawn(async move { admin.perform_bypass_revocation(&actor, &user).await });
-        let join_error =
-            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
-        Ok(job.await.map_err(join_error)??)
-    }
-
-    async fn perform_bypass_revocation(
-        &self,
-        actor: &Actor,
-        user: &UserName,
-    ) -> Result<BypassRevocation, DocumentChangeError> {
-        let factors = self
-            .second_factors()
-            .map_err(|_| DocumentChangeError::NotReady)?;
-        let existed = factors.revoke_bypass_code(user, &actor.identity).await?;
-        if existed {
-            self.audit_action(actor, AuditAction::DayBypassRevoked, user.to_string());
-        }
-        // Do this even if there was no code, because a previous attempt may have failed to end the
-        // sessions.
-        let filter = SessionFilter {
-            user: Some(factors.load_record(user)?.user.into()),
-            by_day_bypass: true,
-            limit: Some(MAX_SESSION_LIMIT),
-            ..SessionFilter::default()
-        };
-        let ended = self.end_sessions(actor, &filter).await;
-        // A login whose code was verified just before the revocation creates its session just after
-        // it.
-        let (admin, actor) = (self.clone(), actor.clone());
-        tokio::spawn(async move {
-            for _ in 0..MAX_SWEEP_ATTEMPTS {
-                sleep(SWEEP_DELAY).await;
-                if admin.end_sessions(&actor, &filter).await.is_ok() {
-                    break;
-                }
-            }
-        });
-        Ok(BypassRevocation {
-            ended: existed,
-            sessions_ended: Some(ended.as_ref().map_or(0, |ended| ended.sessions.len())),
-            sessions_left: ended.map_or(true, |ended| ended.failure().is_some() || ended.more),
-        })
-    }
+    });
+    Ok(BypassRevocation {
+        ended: existed,
+        sessions_ended: Some(ended.as_ref().map_or(0, |ended| ended.sessions.len())),
+        sessions_left: ended.map_or(true, |ended| ended.failure().is_some() || ended.more),
+    })
 }
 
 /// `GET /admin/v1/status` for the help desk. It names the node, which commands print before they
@@ -363,12 +362,12 @@ pub(super) async fn day_bypass(
         );
     }
     if end {
-        return match admin.revoke_day_bypass(&agent, user).await {
+        return match revoke_day_bypass(&admin, &agent, user).await {
             Ok(ended) => Json(ended).into_response(),
             Err(error) => change_error_response(&error.into()),
         };
     }
-    match admin.issue_day_bypass(&agent, user).await {
+    match issue_day_bypass(&admin, &agent, user).await {
         Ok(BypassCodeOutcome::NoFactor) => {
             let message = format!(
                 "{user} has no second factor for a bypass code to replace. Check the spelling. If \

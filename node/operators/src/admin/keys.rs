@@ -168,7 +168,7 @@ pub(super) async fn remove(
     };
     let mut sessions = 0;
     loop {
-        match admin.end_sessions(&actor, &filter).await {
+        match admin.sessions.end(&actor, &filter).await {
             Ok(ended) => {
                 sessions += ended.sessions.len();
                 if !ended.more || ended.failure().is_some() {

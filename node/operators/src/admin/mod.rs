@@ -5,38 +5,39 @@
 //! keyed digest), never by a ticket id. Every change, and every request that shows sessions, is
 //! audited with its actor.
 //!
-//! The methods of [`Admin`] are independent of HTTP, so that the actuator endpoints and the console
-//! can share them. The module `api` has the JSON handlers.
+//! [`Admin`] is the shared state. The operations are functions and small types in the modules. They
+//! are independent of HTTP, so that the actuator endpoints and the console can share them.
 
 mod access;
 mod accounts;
 mod api;
 mod backup;
-mod capacity;
-mod claims;
+pub(crate) mod capacity;
+pub(crate) mod claims;
 mod config;
 mod consents;
 pub mod doctor;
-mod documents;
-mod events;
-mod factors;
+pub(crate) mod documents;
+pub(crate) mod events;
+pub(crate) mod factors;
 mod federation;
 mod fill;
-mod help_desk;
+pub(crate) mod help_desk;
 mod keys;
-mod lookup;
+pub(crate) mod lookup;
 mod mail;
 mod name_ids;
-mod oidc;
+pub(crate) mod oidc;
 mod outage;
 mod ownership;
 mod peers;
 mod provider;
-mod refusals;
-mod saml;
+pub(crate) mod refusals;
+pub(crate) mod saml;
+mod scanner;
 mod sessions;
-mod throttles;
-mod tokens;
+pub(crate) mod throttles;
+pub(crate) mod tokens;
 mod upstreams;
 
 use std::path::PathBuf;
@@ -44,14 +45,16 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
+use axum::response::Response;
 use castor_cluster::voters::VoterManager;
 use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_web::routing::{delete, get, post};
-use tokio::sync::Semaphore;
+use http::StatusCode;
 
+use accounts::AccountLookup;
 use castor_api::saml::ServiceProviderInfo;
 use castor_api::status::NodeStatus;
-use castor_audit::Audit;
+use castor_audit::{Audit, AuditAction};
 use castor_authn::{Authenticator, AuthenticatorChain, ReloadableList, Throttle};
 use castor_cluster::documents::Documents;
 use castor_cluster::keys::KeyManager;
@@ -66,63 +69,50 @@ use castor_services::ServiceRegistry;
 use castor_sso::factors::{MfaManager, MfaReadError};
 use castor_sso::sign_in::Sso;
 use castor_sso::slo::SingleLogout;
+use refusals::LocalRefusals;
+use scanner::StoreScanner;
 
 pub use access::{Actor, SupportAgent, authorize};
 pub(crate) use api::error_response;
 pub(crate) use api::sessions::termination_error;
-pub(crate) use factors::MfaResetResult;
-pub(crate) use help_desk::HelpDeskError;
-pub(crate) use lookup::find_by_handle;
 pub use sessions::{
-    EndedSession, MAX_SESSION_LIMIT, SessionActivity, SessionFilter, SessionSelection,
-    StoredSession, TerminationResult,
+    EndedSession, MAX_SESSION_LIMIT, SessionActivity, SessionFilter, SessionManager,
+    SessionSelection, StoredSession, TerminationResult,
 };
-pub(crate) use throttles::ThrottleQuery;
-pub(crate) use tokens::TokenOperation;
 
 pub use access::AdminAccess;
+pub use capacity::run_capacity_updates;
 pub use doctor::Doctor;
 pub use lookup::ticket_handle;
 pub use saml::{SamlPreviewFn, SamlReportFn};
 
-/// Limits the requests that end sessions. Each continues after its client has disconnected.
-const MAX_CONCURRENT_TERMINATIONS: usize = 4;
-/// A scan of all sessions keeps a CPU busy for seconds.
-const MAX_CONCURRENT_SCANS: usize = 2;
-/// Further lookups wait.
-const MAX_CONCURRENT_LOOKUPS: usize = 8;
-
-/// Performs administrative operations for the API, the actuator and the console.
+/// The shared state of the admin API, the actuator and the console.
 #[derive(Clone)]
 pub struct Admin {
     handle: ReplicationHandle,
     keys: KeyManager,
     snapshots: SessionSnapshots,
-    audit: Audit,
-    slo: SingleLogout,
+    pub(crate) audit: Audit,
     throttle: Throttle,
     prefix: String,
-    config: LiveConfig,
-    services: Arc<ServiceRegistry>,
-    /// Permits for scans of all sessions.
-    scan_permits: Arc<Semaphore>,
-    /// Permits for short lookups.
-    lookup_permits: Arc<Semaphore>,
-    /// Permits for requests that end sessions.
-    termination_permits: Arc<Semaphore>,
+    pub(crate) config: LiveConfig,
+    pub(crate) services: Arc<ServiceRegistry>,
+    pub(crate) scanner: StoreScanner,
+    /// Finds and ends sessions.
+    pub sessions: SessionManager,
+    pub(crate) accounts: AccountLookup,
     demo: Option<Arc<DemoFillConfig>>,
     health: Health,
     doctor: Option<Doctor>,
     documents: Option<Documents>,
-    factors: Option<MfaManager>,
-    account_sources: ReloadableList<dyn Authenticator>,
+    pub(crate) factors: Option<MfaManager>,
     /// Resolves users with all their attributes, which determine operator roles.
     chain: Option<AuthenticatorChain>,
     peer_queries: Option<PeerQueries>,
     recorder: Option<PeakRecorder>,
     voters: Option<VoterManager>,
     saml: Option<SamlReportFn>,
-    saml_preview: Option<SamlPreviewFn>,
+    pub(crate) saml_preview: Option<SamlPreviewFn>,
     federation: Option<federation::FederationClient>,
     /// Provides the external IdPs.
     sso: Option<Arc<Sso>>,
@@ -194,25 +184,25 @@ impl std::fmt::Debug for Admin {
 impl Admin {
     /// Creates an instance. The `with_` methods enable the optional features.
     pub fn new(parts: AdminParts) -> Self {
+        let scanner = StoreScanner::new(parts.handle.clone());
+        let sessions = SessionManager::new(&parts, scanner.clone());
         Self {
+            accounts: AccountLookup::new(&parts, sessions.clone()),
+            scanner,
+            sessions,
             health: Health::new(parts.handle.clone()),
             handle: parts.handle,
             keys: parts.keys,
             snapshots: parts.snapshots,
             audit: parts.audit,
-            slo: parts.slo,
             throttle: parts.throttle,
             prefix: parts.prefix,
             config: parts.config,
             services: parts.services,
-            scan_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SCANS)),
-            lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
-            termination_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_TERMINATIONS)),
             demo: None,
             doctor: None,
             documents: None,
             factors: None,
-            account_sources: Vec::new().into(),
             chain: None,
             peer_queries: None,
             recorder: None,
@@ -236,15 +226,6 @@ impl Admin {
     pub fn with_voters(mut self, voters: Option<VoterManager>) -> Self {
         self.voters = voters;
         self
-    }
-
-    /// Returns the current voters, or the configured ones if there is no list yet.
-    fn list_voters(&self) -> Vec<String> {
-        let list = self.handle.reachability().voters.list.clone();
-        list.map_or_else(|| self.config.load().target_voters(), |list| list.names)
-            .iter()
-            .map(ToString::to_string)
-            .collect()
     }
 
     /// Uses the same health state that proxies and monitoring see.
@@ -278,7 +259,7 @@ impl Admin {
     /// Enables the detection of unknown user names.
     #[must_use]
     pub fn with_account_sources(mut self, sources: &ReloadableList<dyn Authenticator>) -> Self {
-        self.account_sources = sources.clone();
+        self.accounts.sources = sources.clone();
         self
     }
 
@@ -302,6 +283,68 @@ impl Admin {
     pub fn with_federation(mut self, saml: SamlIdp, outbound: OutboundClient) -> Self {
         self.federation = Some(federation::FederationClient { saml, outbound });
         self
+    }
+
+    /// Enables queries to peers, and registers the handlers for theirs.
+    #[must_use]
+    pub fn with_peer_queries(mut self, queries: Option<PeerQueries>) -> Self {
+        if let Some(queries) = &queries {
+            LocalRefusals::new(&self).serve_queries(queries);
+            events::serve_event_queries(&self.audit, queries);
+        }
+        self.peer_queries = queries;
+        self
+    }
+
+    /// Enables `castor capacity`, and serves this node's peaks to its peers. Call it after
+    /// [`Self::with_peer_queries`].
+    #[must_use]
+    pub fn with_recorder(mut self, recorder: Option<PeakRecorder>) -> Self {
+        if let (Some(queries), Some(recorder)) = (&self.peer_queries, recorder.clone()) {
+            capacity::serve_peak_queries(queries, recorder);
+        }
+        self.recorder = recorder;
+        self
+    }
+
+    /// Enables the endpoints and peer queries for external IdPs. Call it after
+    /// [`Self::with_peer_queries`].
+    #[must_use]
+    pub fn with_upstreams(mut self, sso: &Arc<Sso>) -> Self {
+        if let Some(queries) = &self.peer_queries {
+            upstreams::serve_upstream_queries(queries, sso);
+        }
+        self.sso = Some(Arc::clone(sso));
+        self
+    }
+
+    /// Records an action in the audit log.
+    pub fn audit_action(&self, actor: &Actor, action: AuditAction, resource: String) {
+        actor.audit(&self.audit, action, resource);
+    }
+
+    /// Returns the document store, or the response of a node that has none.
+    fn documents(&self) -> Result<&Documents, Box<Response>> {
+        let missing = || error_response(StatusCode::NOT_FOUND, "this node keeps no documents");
+        self.documents.as_ref().ok_or_else(|| Box::new(missing()))
+    }
+
+    /// Returns the document store, if this node has one.
+    pub(crate) fn cluster_documents(&self) -> Option<&Documents> {
+        self.documents.as_ref()
+    }
+
+    fn second_factors(&self) -> Result<&MfaManager, MfaReadError> {
+        self.factors.as_ref().ok_or(MfaReadError::NotReady)
+    }
+
+    /// Returns the current voters, or the configured ones if there is no list yet.
+    fn list_voters(&self) -> Vec<String> {
+        let list = self.handle.reachability().voters.list.clone();
+        list.map_or_else(|| self.config.load().target_voters(), |list| list.names)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Returns the SAML SPs that this node knows.
@@ -346,18 +389,18 @@ impl Admin {
                 post(documents::preview).layer(DefaultBodyLimit::max(backup::MAX_BODY_BYTES)),
             )
             .route("/admin/v1/accounts/unknown", post(accounts::list_unknown))
-            .merge(Self::ownership_routes())
+            .merge(ownership::routes())
             .route(
                 "/admin/v1/factors/import",
                 post(factors::import).layer(DefaultBodyLimit::max(factors::MAX_BODY_BYTES)),
             )
-            .merge(Self::help_desk_routes())
-            .merge(Self::token_routes())
+            .merge(help_desk_routes())
+            .merge(token_routes())
             .merge(outage::routes())
             .route("/admin/v1/mail/test", post(mail::send_test))
-            .merge(Self::saml_routes())
-            .merge(Self::oidc_routes())
-            .merge(Self::upstream_routes())
+            .merge(saml_routes())
+            .merge(oidc_routes())
+            .merge(upstreams::routes())
             .route("/admin/v1/config", get(config::show))
             .route(
                 "/admin/v1/backup",
@@ -389,32 +432,9 @@ impl Admin {
             ))
     }
 
-    /// Returns the routes that the help desk may use.
-    fn help_desk_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/factors", get(factors::list))
-            .route("/admin/v1/factors/reset", post(factors::reset))
-            .route("/admin/v1/factors/pass", post(help_desk::day_bypass))
-            .route("/admin/v1/throttles", get(api::throttles::list))
-            .route("/admin/v1/throttles/clear", post(api::throttles::clear))
-            .route("/admin/v1/refusals", get(refusals::list))
-    }
-
-    fn token_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/factors/tokens", get(tokens::list))
-            .route(
-                "/admin/v1/factors/tokens/import",
-                post(tokens::import).layer(DefaultBodyLimit::max(factors::MAX_BODY_BYTES)),
-            )
-            .route("/admin/v1/factors/tokens/give", post(tokens::assign))
-            .route("/admin/v1/factors/tokens/take", post(tokens::unassign))
-            .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
-    }
-
     /// Returns the router of the help desk socket.
     pub fn help_desk_router(&self) -> Router {
-        Self::help_desk_routes()
+        help_desk_routes()
             .route("/admin/v1/status", get(help_desk::status))
             .fallback(help_desk::fallback)
             .with_state(self.clone())
@@ -423,32 +443,55 @@ impl Admin {
                 authorize,
             ))
     }
+}
 
-    fn oidc_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/oidc", get(oidc::show))
-            .route("/admin/v1/oidc/provider", get(oidc::show_provider))
-            .route("/admin/v1/oidc/client", get(oidc::show_client))
-            .route("/admin/v1/oidc/claims", get(claims::list_missing))
-            .route("/admin/v1/oidc/keys", post(oidc::add))
-            .route("/admin/v1/oidc/keys/activate", post(oidc::activate))
-            .route("/admin/v1/oidc/keys/retire", post(oidc::retire))
-    }
+/// Returns the routes that the help desk may use.
+fn help_desk_routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/factors", get(factors::list))
+        .route("/admin/v1/factors/reset", post(factors::reset))
+        .route("/admin/v1/factors/pass", post(help_desk::day_bypass))
+        .route("/admin/v1/throttles", get(api::throttles::list))
+        .route("/admin/v1/throttles/clear", post(api::throttles::clear))
+        .route("/admin/v1/refusals", get(refusals::list))
+}
 
-    fn saml_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/saml", get(saml::show))
-            .route("/admin/v1/saml/trial", post(saml::preview))
-            .route("/admin/v1/saml/metadata", get(federation::show))
-            .route("/admin/v1/saml/metadata/copies", post(federation::copies))
-            .route("/admin/v1/saml/keys", post(saml::add))
-            .route("/admin/v1/saml/keys/activate", post(saml::activate))
-            .route("/admin/v1/saml/keys/retire", post(saml::retire))
-            .route(
-                "/admin/v1/saml/name-ids",
-                post(name_ids::post).layer(DefaultBodyLimit::max(name_ids::MAX_BODY_BYTES)),
-            )
-    }
+fn token_routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/factors/tokens", get(tokens::list))
+        .route(
+            "/admin/v1/factors/tokens/import",
+            post(tokens::import).layer(DefaultBodyLimit::max(factors::MAX_BODY_BYTES)),
+        )
+        .route("/admin/v1/factors/tokens/give", post(tokens::assign))
+        .route("/admin/v1/factors/tokens/take", post(tokens::unassign))
+        .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
+}
+
+fn oidc_routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/oidc", get(oidc::show))
+        .route("/admin/v1/oidc/provider", get(oidc::show_provider))
+        .route("/admin/v1/oidc/client", get(oidc::show_client))
+        .route("/admin/v1/oidc/claims", get(claims::list_missing))
+        .route("/admin/v1/oidc/keys", post(oidc::add))
+        .route("/admin/v1/oidc/keys/activate", post(oidc::activate))
+        .route("/admin/v1/oidc/keys/retire", post(oidc::retire))
+}
+
+fn saml_routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/saml", get(saml::show))
+        .route("/admin/v1/saml/trial", post(saml::preview))
+        .route("/admin/v1/saml/metadata", get(federation::show))
+        .route("/admin/v1/saml/metadata/copies", post(federation::copies))
+        .route("/admin/v1/saml/keys", post(saml::add))
+        .route("/admin/v1/saml/keys/activate", post(saml::activate))
+        .route("/admin/v1/saml/keys/retire", post(saml::retire))
+        .route(
+            "/admin/v1/saml/name-ids",
+            post(name_ids::post).layer(DefaultBodyLimit::max(name_ids::MAX_BODY_BYTES)),
+        )
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::access::Actor;
 use super::api::error_response;
 use super::documents::change_error_response;
 use castor_api::saml::NameIdsImported;
-use castor_audit::AuditAction;
+use castor_audit::{Audit, AuditAction};
 use castor_cluster::documents::name_ids::{ImportedNameId, NameIdAction};
 use castor_cluster::documents::{DocumentChangeError, Documents};
 use castor_user::UserKey;
@@ -41,7 +41,10 @@ pub(super) async fn post(
         Err(response) => return *response,
     };
     // Use a separate task, so that the change is audited even if the client disconnects.
-    let job = tokio::spawn(async move { admin.import_name_ids(&documents, &actor, request).await });
+    let job =
+        tokio::spawn(
+            async move { import_name_ids(&admin.audit, &documents, &actor, request).await },
+        );
     match job.await {
         Ok(Ok(changed)) => Json(NameIdsImported { changed }).into_response(),
         Ok(Err(error)) => change_error_response(&error),
@@ -49,39 +52,37 @@ pub(super) async fn post(
     }
 }
 
-impl Admin {
-    /// Returns the number of changed ids.
-    async fn import_name_ids(
-        &self,
-        documents: &Documents,
-        actor: &Actor,
-        request: NameIdImportRequest,
-    ) -> Result<usize, DocumentChangeError> {
-        let NameIdImportRequest {
-            mut names,
-            remove,
-            dry_run,
-        } = request;
-        for entry in &mut names {
-            let spelling = to_nfc(&entry.user).into_owned();
-            entry.user = UserKey::new(&spelling).into();
-            entry.exact_name = (spelling != entry.user).then_some(spelling);
-        }
-        let operation = if remove {
-            NameIdAction::Remove
-        } else {
-            NameIdAction::Import
-        };
-        let changed = documents.import_name_ids(operation, names, dry_run, &actor.name);
-        let changed = changed.await?;
-        if !dry_run && changed > 0 {
-            let verb = if remove { "removed" } else { "taken over" };
-            self.audit_action(
-                actor,
-                AuditAction::SamlNamesImported,
-                format!("{changed} {verb}"),
-            );
-        }
-        Ok(changed)
+/// Returns the number of changed ids.
+async fn import_name_ids(
+    audit: &Audit,
+    documents: &Documents,
+    actor: &Actor,
+    request: NameIdImportRequest,
+) -> Result<usize, DocumentChangeError> {
+    let NameIdImportRequest {
+        mut names,
+        remove,
+        dry_run,
+    } = request;
+    for entry in &mut names {
+        let spelling = to_nfc(&entry.user).into_owned();
+        entry.user = UserKey::new(&spelling).into();
+        entry.exact_name = (spelling != entry.user).then_some(spelling);
     }
+    let operation = if remove {
+        NameIdAction::Remove
+    } else {
+        NameIdAction::Import
+    };
+    let changed = documents.import_name_ids(operation, names, dry_run, &actor.name);
+    let changed = changed.await?;
+    if !dry_run && changed > 0 {
+        let verb = if remove { "removed" } else { "taken over" };
+        actor.audit(
+            audit,
+            AuditAction::SamlNamesImported,
+            format!("{changed} {verb}"),
+        );
+    }
+    Ok(changed)
 }

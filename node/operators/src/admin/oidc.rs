@@ -15,11 +15,13 @@ use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
 use super::provider::oidc_endpoints;
+use super::saml::save_signing_keys;
 use castor_audit::AuditAction;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SamlKeyState;
 use castor_cluster::documents::{Documents, OIDC_KEY, Precondition};
-use castor_services::connect;
+use castor_config::LiveConfig;
+use castor_services::{ServiceRegistry, connect};
 
 const MAX_LISTED_CLIENTS: usize = 20;
 /// Generous, because imported keys keep their ids.
@@ -58,7 +60,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
 
 /// `GET /admin/v1/oidc/provider`
 pub(super) async fn show_provider(State(admin): State<Admin>) -> Response {
-    Json(admin.oidc_provider()).into_response()
+    Json(oidc_provider(admin.cluster_documents(), &admin.config)).into_response()
 }
 
 #[derive(Deserialize)]
@@ -73,7 +75,7 @@ pub(super) async fn show_client(
     State(admin): State<Admin>,
     Query(query): Query<ClientQuery>,
 ) -> Response {
-    let clients = admin.oidc_clients();
+    let clients = oidc_clients(&admin.services);
     let is_match = |client: &&OidcClient| {
         client.client_id == query.id || client.definition.to_string() == query.id
     };
@@ -130,9 +132,7 @@ pub(super) async fn add(
         private_key: request.private_key.clone(),
     };
     let changes = vec![(stored.kid.clone(), Some(stored))];
-    admin
-        .save_oidc_keys(&documents, &actor, changes, Precondition::Absent)
-        .await
+    save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Absent).await
 }
 
 /// `POST /admin/v1/oidc/keys/activate`: makes a key the signing key of its type. The previous one
@@ -160,9 +160,7 @@ pub(super) async fn activate(
         (stored.kid.clone(), Some(stored))
     });
     let changes = changes.collect();
-    admin
-        .save_oidc_keys(&documents, &actor, changes, Precondition::Any)
-        .await
+    save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Any).await
 }
 
 /// `POST /admin/v1/oidc/keys/retire`: removes an inactive key.
@@ -186,9 +184,7 @@ pub(super) async fn retire(
         ),
         Some(SamlKeyState::Published) => {
             let changes = vec![(request.kid, None)];
-            admin
-                .save_oidc_keys(&documents, &actor, changes, Precondition::Any)
-                .await
+            save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Any).await
         }
     }
 }
@@ -203,86 +199,85 @@ fn no_such_key(kid: &str) -> Response {
     error_response(StatusCode::NOT_FOUND, message)
 }
 
-impl Admin {
-    /// Returns the endpoints of the provider, and whether it has an active key.
-    pub(crate) fn oidc_provider(&self) -> OidcProvider {
-        let keys = self.documents.as_ref().map(load_keys).unwrap_or_default();
-        OidcProvider {
-            addresses: oidc_endpoints(&self.config.load()),
-            signs: keys
-                .iter()
-                .any(|(key, _)| key.state == SamlKeyState::Active),
-        }
+/// Returns the endpoints of the provider, and whether it has an active key.
+pub(crate) fn oidc_provider(documents: Option<&Documents>, config: &LiveConfig) -> OidcProvider {
+    let keys = documents.map(load_keys).unwrap_or_default();
+    OidcProvider {
+        addresses: oidc_endpoints(&config.load()),
+        signs: keys
+            .iter()
+            .any(|(key, _)| key.state == SamlKeyState::Active),
     }
+}
 
-    /// Creates an active RSA key, unless there is a key already.
-    pub(crate) async fn create_first_oidc_key(&self, actor: &Actor) -> Result<(), Box<Response>> {
-        let documents = self.documents()?;
-        if !load_keys(documents).is_empty() {
-            return Ok(());
-        }
-        let generate = || {
-            let key = PrivateKey::generate_rsa()?;
-            Some((jwk::thumbprint(key.public_key()), key.to_pem().ok()?))
-        };
-        let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
-        let (kid, pem) = generated.ok_or_else(|| {
-            Box::new(error_response(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                "no key could be generated",
-            ))
-        })?;
-        let key = StoredOidcKey {
-            state: SamlKeyState::Active,
-            kid: kid.clone(),
-            private_key: pem.to_string(),
-        };
-        let texts = std::iter::once((kid, Some(key.to_text())));
-        self.save_signing_keys(
-            documents,
-            actor,
-            (OIDC_KEY, AuditAction::OidcKeyChanged),
-            texts,
-            &Precondition::Absent,
-        )
-        .await
+/// Creates an active RSA key, unless there is a key already.
+pub(crate) async fn create_first_oidc_key(
+    admin: &Admin,
+    actor: &Actor,
+) -> Result<(), Box<Response>> {
+    let documents = admin.documents()?;
+    if !load_keys(documents).is_empty() {
+        return Ok(());
     }
+    let generate = || {
+        let key = PrivateKey::generate_rsa()?;
+        Some((jwk::thumbprint(key.public_key()), key.to_pem().ok()?))
+    };
+    let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
+    let (kid, pem) = generated.ok_or_else(|| {
+        Box::new(error_response(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "no key could be generated",
+        ))
+    })?;
+    let key = StoredOidcKey {
+        state: SamlKeyState::Active,
+        kid: kid.clone(),
+        private_key: pem.to_string(),
+    };
+    let texts = std::iter::once((kid, Some(key.to_text())));
+    save_signing_keys(
+        &admin.audit,
+        documents,
+        actor,
+        (OIDC_KEY, AuditAction::OidcKeyChanged),
+        texts,
+        &Precondition::Absent,
+    )
+    .await
+}
 
-    /// Returns all OIDC and OAuth 2 clients. Secrets are omitted for clients that are defined in
-    /// files.
-    pub(super) fn oidc_clients(&self) -> Vec<OidcClient> {
-        let snapshot = self.services.snapshot();
-        let clients = snapshot.iter().filter_map(|service| {
-            let client = connect::describe_client(service)?;
-            Some(match snapshot.source_file(service.id) {
-                None => client,
-                Some(file) => OidcClient {
-                    file: Some(file.to_owned()),
-                    client_secret: None,
-                    ..client
-                },
-            })
-        });
-        clients.collect()
-    }
+/// Returns all OIDC and OAuth 2 clients. Secrets are omitted for clients that are defined in
+/// files.
+pub(super) fn oidc_clients(services: &ServiceRegistry) -> Vec<OidcClient> {
+    let snapshot = services.snapshot();
+    let clients = snapshot.iter().filter_map(|service| {
+        let client = connect::describe_client(service)?;
+        Some(match snapshot.source_file(service.id) {
+            None => client,
+            Some(file) => OidcClient {
+                file: Some(file.to_owned()),
+                client_secret: None,
+                ..client
+            },
+        })
+    });
+    clients.collect()
+}
 
-    async fn save_oidc_keys(
-        &self,
-        documents: &Documents,
-        actor: &Actor,
-        keys: Vec<(String, Option<StoredOidcKey>)>,
-        precondition: Precondition,
-    ) -> Response {
-        let texts = keys
-            .into_iter()
-            .map(|(kid, key)| (kid, key.map(|key| key.to_text())));
-        let kind = (OIDC_KEY, AuditAction::OidcKeyChanged);
-        match self
-            .save_signing_keys(documents, actor, kind, texts, &precondition)
-            .await
-        {
-            Ok(()) => show(State(self.clone())).await,
-            Err(response) => *response,
-        }
+async fn save_oidc_keys(
+    admin: &Admin,
+    documents: &Documents,
+    actor: &Actor,
+    keys: Vec<(String, Option<StoredOidcKey>)>,
+    precondition: Precondition,
+) -> Response {
+    let texts = keys
+        .into_iter()
+        .map(|(kid, key)| (kid, key.map(|key| key.to_text())));
+    let kind = (OIDC_KEY, AuditAction::OidcKeyChanged);
+    match save_signing_keys(&admin.audit, documents, actor, kind, texts, &precondition).await {
+        Ok(()) => show(State(admin.clone())).await,
+        Err(response) => *response,
     }
 }

@@ -9,6 +9,7 @@ use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::Actor;
+use super::accounts::AccountLookup;
 use super::api::error_response;
 use super::documents::change_error_response;
 use super::{Admin, AdminError, consents};
@@ -18,6 +19,7 @@ use castor_api::factors::{
 use castor_audit::AuditAction;
 use castor_authn::{AuthnRejection, HandlerOutcome};
 use castor_cluster::documents::DocumentChangeError;
+use castor_config::LiveConfig;
 use castor_sso::consents::ConsentStore;
 use castor_sso::factors::{MfaManager, MfaRecord, MoveFactorsError, account_source};
 use castor_user::{TypedName, UserKey, UserName};
@@ -66,219 +68,218 @@ pub(super) enum OwnerLookupError {
     Unsearchable(&'static str),
 }
 
-impl Admin {
-    pub(super) fn ownership_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/factors/owners", get(list))
-            .route("/admin/v1/factors/clean", post(clean))
-            .route("/admin/v1/factors/rebind", post(rebind))
-            .route("/admin/v1/factors/move", post(move_factors))
-            .route("/admin/v1/consents/owners", get(consents::list))
-            .route("/admin/v1/consents/clean", post(consents::clean))
-    }
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/factors/owners", get(list))
+        .route("/admin/v1/factors/clean", post(clean))
+        .route("/admin/v1/factors/rebind", post(rebind))
+        .route("/admin/v1/factors/move", post(move_factors))
+        .route("/admin/v1/consents/owners", get(consents::list))
+        .route("/admin/v1/consents/clean", post(consents::clean))
+}
 
-    /// Returns the ownership of a record, and the account id of the current holder of its name.
-    async fn check_ownership(
-        &self,
-        record: &MfaRecord,
-    ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
-        self.check_name_ownership((record.user.as_str(), &record.owner))
-            .await
-    }
+/// Returns the ownership of a record, and the account id of the current holder of its name.
+async fn check_ownership(
+    accounts: &AccountLookup,
+    record: &MfaRecord,
+) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
+    check_name_ownership(accounts, (record.user.as_str(), &record.owner)).await
+}
 
-    /// Checks whether a name still belongs to the account `owner`. Also returns the account id of
-    /// its current holder.
-    pub(super) async fn check_name_ownership(
-        &self,
-        (user, owner): (&str, &str),
-    ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
-        let (mut holder_id, mut current_name) = (None, None);
-        for source in &self.account_sources {
-            let unavailable_error = || OwnerLookupError::Unavailable(source.name());
-            if !source.supports_lookup() {
-                return Err(OwnerLookupError::Unsearchable(source.name()));
+/// Checks whether a name still belongs to the account `owner`. Also returns the account id of
+/// its current holder.
+pub(super) async fn check_name_ownership(
+    accounts: &AccountLookup,
+    (user, owner): (&str, &str),
+) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
+    let (mut holder_id, mut current_name) = (None, None);
+    for source in &accounts.sources {
+        let unavailable_error = || OwnerLookupError::Unavailable(source.name());
+        if !source.supports_lookup() {
+            return Err(OwnerLookupError::Unsearchable(source.name()));
+        }
+        match source.check_account(user).await {
+            HandlerOutcome::Accepted(candidate, details)
+                if holder_id.is_none() && candidate.name.key() == UserKey::new(user) =>
+            {
+                holder_id = Some(details.account_id.id().map(str::to_owned));
             }
-            match source.check_account(user).await {
-                HandlerOutcome::Accepted(candidate, details)
-                    if holder_id.is_none() && candidate.name.key() == UserKey::new(user) =>
-                {
-                    holder_id = Some(details.account_id.id().map(str::to_owned));
-                }
-                HandlerOutcome::Accepted(..)
-                | HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
-                HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {
-                    return Ok((OwnerStatus::Same, None));
-                }
-                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
-                    return Err(unavailable_error());
-                }
-            }
-            let trace = source.trace_account(user, owner).await;
-            let trace = trace.ok_or_else(unavailable_error)?;
-            if trace.has_name && holder_id.is_none() {
-                // For example, a user whom the directory filter temporarily excludes.
+            HandlerOutcome::Accepted(..)
+            | HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
+            HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {
                 return Ok((OwnerStatus::Same, None));
             }
-            current_name = current_name.or(trace.current_name.map(String::from));
+            HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                return Err(unavailable_error());
+            }
         }
-        let is_renamed = |current_name: &String| UserKey::new(current_name) != UserKey::new(user);
-        let is_same = match &holder_id {
-            None => false,
-            Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
-        };
-        let source = account_source(owner);
-        let is_configured = self
-            .account_sources
+        let trace = source.trace_account(user, owner).await;
+        let trace = trace.ok_or_else(unavailable_error)?;
+        if trace.has_name && holder_id.is_none() {
+            // For example, a user whom the directory filter temporarily excludes.
+            return Ok((OwnerStatus::Same, None));
+        }
+        current_name = current_name.or(trace.current_name.map(String::from));
+    }
+    let is_renamed = |current_name: &String| UserKey::new(current_name) != UserKey::new(user);
+    let is_same = match &holder_id {
+        None => false,
+        Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
+    };
+    let source = account_source(owner);
+    let is_configured = accounts
+        .sources
+        .iter()
+        .any(|candidate| candidate.name() == source);
+    let owner = match (current_name.filter(is_renamed), &holder_id) {
+        _ if is_same => OwnerStatus::Same,
+        (Some(current_name), _) => OwnerStatus::Renamed(current_name),
+        (None, Some(_)) => OwnerStatus::Other,
+        // Only the external IdP knows whether such a user still exists.
+        (None, None) if source.is_empty() && accounts.is_upstream_user(user) => OwnerStatus::Same,
+        (None, None) if source.is_empty() => OwnerStatus::GoneWithoutId,
+        (None, None) if is_configured => OwnerStatus::Gone,
+        (None, None) => OwnerStatus::SourceNotConfigured(source.to_owned()),
+    };
+    Ok((owner, holder_id.flatten()))
+}
+
+/// Prepares a reset. If the factors under the name belong to a previous holder who was renamed,
+/// they are moved to that user's new name.
+///
+/// Returns the record version that the reset should expect: that of the remaining record after
+/// a move, otherwise `expected_version`.
+pub(super) async fn move_factors_of_renamed_owner(
+    accounts: &AccountLookup,
+    factors: &MfaManager,
+    (user, expected_version): (&UserName, Option<&str>),
+    author: &str,
+) -> Result<Option<String>, DocumentChangeError> {
+    let unchanged = expected_version.map(str::to_owned);
+    let Ok(record) = factors.load_record(user) else {
+        return Ok(unchanged);
+    };
+    let is_stale =
+        expected_version.is_some_and(|expected_version| expected_version != record.fingerprint());
+    if is_stale || record.owner.is_empty() {
+        return Ok(unchanged);
+    }
+    let Ok((OwnerStatus::Renamed(current_name), Some(_))) =
+        check_ownership(accounts, &record).await
+    else {
+        return Ok(unchanged);
+    };
+    let current_name = UserName::from_stored(current_name);
+    let moved = factors.move_record((&record.user, &current_name), &record.owner, author);
+    if let Err(error) = moved.await? {
+        tracing::warn!(%error, "the second factors of a renamed user are lost");
+        return Ok(unchanged);
+    }
+    let remaining = factors.load_record(user)?;
+    Ok(expected_version.map(|_| remaining.fingerprint()))
+}
+
+/// Returns the account id of a user who can log in with this name, or an empty string if the id
+/// is unknown.
+async fn find_account_id(accounts: &AccountLookup, name: &str) -> Result<String, Box<Response>> {
+    let refuse = |code, message| Err(Box::new(error_response(code, message)));
+    for source in &accounts.sources {
+        match source.check_account(name).await {
+            HandlerOutcome::Accepted(user, details) if user.name.as_str() == name => {
+                return Ok(details.account_id.id().unwrap_or_default().to_owned());
+            }
+            HandlerOutcome::Accepted(user, _) => {
+                let message = format!(
+                    "{name}: this user's name in sessions is {}; use that name",
+                    user.name
+                );
+                return refuse(StatusCode::BAD_REQUEST, message);
+            }
+            HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
+            HandlerOutcome::Rejected(rejection) | HandlerOutcome::Restricted(rejection) => {
+                let message = format!(
+                    "{name} cannot log in: {}",
+                    rejection.as_str().replace('_', " ")
+                );
+                return refuse(StatusCode::CONFLICT, message);
+            }
+            HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                return Err(Box::new(lookup_error_response(
+                    &OwnerLookupError::Unavailable(source.name()),
+                )));
+            }
+        }
+    }
+    if accounts.is_upstream_user(name)
+        || accounts
+            .sources
             .iter()
-            .any(|candidate| candidate.name() == source);
-        let owner = match (current_name.filter(is_renamed), &holder_id) {
-            _ if is_same => OwnerStatus::Same,
-            (Some(current_name), _) => OwnerStatus::Renamed(current_name),
-            (None, Some(_)) => OwnerStatus::Other,
-            // Only the external IdP knows whether such a user still exists.
-            (None, None) if source.is_empty() && self.is_upstream_user(user) => OwnerStatus::Same,
-            (None, None) if source.is_empty() => OwnerStatus::GoneWithoutId,
-            (None, None) if is_configured => OwnerStatus::Gone,
-            (None, None) => OwnerStatus::SourceNotConfigured(source.to_owned()),
-        };
-        Ok((owner, holder_id.flatten()))
+            .any(|source| !source.supports_lookup())
+    {
+        Ok(String::new())
+    } else {
+        refuse(StatusCode::NOT_FOUND, format!("{name}: no such user"))
     }
+}
 
-    /// Prepares a reset. If the factors under the name belong to a previous holder who was renamed,
-    /// they are moved to that user's new name.
-    ///
-    /// Returns the record version that the reset should expect: that of the remaining record after
-    /// a move, otherwise `expected_version`.
-    pub(super) async fn move_factors_of_renamed_owner(
-        &self,
-        factors: &MfaManager,
-        (user, expected_version): (&UserName, Option<&str>),
-        author: &str,
-    ) -> Result<Option<String>, DocumentChangeError> {
-        let unchanged = expected_version.map(str::to_owned);
-        let Ok(record) = factors.load_record(user) else {
-            return Ok(unchanged);
-        };
-        let is_stale = expected_version
-            .is_some_and(|expected_version| expected_version != record.fingerprint());
-        if is_stale || record.owner.is_empty() {
-            return Ok(unchanged);
-        }
-        let Ok((OwnerStatus::Renamed(current_name), Some(_))) = self.check_ownership(&record).await
-        else {
-            return Ok(unchanged);
-        };
-        let current_name = UserName::from_stored(current_name);
-        let moved = factors.move_record((&record.user, &current_name), &record.owner, author);
-        if let Err(error) = moved.await? {
-            tracing::warn!(%error, "the second factors of a renamed user are lost");
-            return Ok(unchanged);
-        }
-        let remaining = factors.load_record(user)?;
-        Ok(expected_version.map(|_| remaining.fingerprint()))
+/// Checks that the old name can no longer log in. After the move, that login would need only
+/// the password.
+async fn check_old_name_unused(
+    config: &LiveConfig,
+    accounts: &AccountLookup,
+    (from, to): (&str, &str),
+    force: bool,
+) -> Result<(), Box<Response>> {
+    let needs_approval = config.load().factors.reset_needs_two;
+    if force && !needs_approval {
+        return Ok(());
     }
-
-    /// Returns the account id of a user who can log in with this name, or an empty string if the id
-    /// is unknown.
-    async fn find_account_id(&self, name: &str) -> Result<String, Box<Response>> {
-        let refuse = |code, message| Err(Box::new(error_response(code, message)));
-        for source in &self.account_sources {
-            match source.check_account(name).await {
-                HandlerOutcome::Accepted(user, details) if user.name.as_str() == name => {
-                    return Ok(details.account_id.id().unwrap_or_default().to_owned());
-                }
-                HandlerOutcome::Accepted(user, _) => {
-                    let message = format!(
-                        "{name}: this user's name in sessions is {}; use that name",
-                        user.name
-                    );
-                    return refuse(StatusCode::BAD_REQUEST, message);
-                }
-                HandlerOutcome::Rejected(AuthnRejection::UnknownUser) => {}
-                HandlerOutcome::Rejected(rejection) | HandlerOutcome::Restricted(rejection) => {
-                    let message = format!(
-                        "{name} cannot log in: {}",
-                        rejection.as_str().replace('_', " ")
-                    );
-                    return refuse(StatusCode::CONFLICT, message);
-                }
-                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
-                    return Err(Box::new(lookup_error_response(
-                        &OwnerLookupError::Unavailable(source.name()),
-                    )));
-                }
+    for source in &accounts.sources {
+        match source.check_account(from).await {
+            HandlerOutcome::Accepted(..) => {
+                let remedy = if needs_approval {
+                    "With factors.reset_needs_two, use a reset instead"
+                } else {
+                    "If both are the same user, repeat with --force"
+                };
+                let message = format!(
+                    "{from} can still log in, and would no longer need a second factor after \
+                     a move to {to}. {remedy}"
+                );
+                return Err(Box::new(error_response(StatusCode::CONFLICT, message)));
+            }
+            HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {}
+            HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
+                return Err(Box::new(lookup_error_response(
+                    &OwnerLookupError::Unavailable(source.name()),
+                )));
             }
         }
-        if self.is_upstream_user(name)
-            || self
-                .account_sources
-                .iter()
-                .any(|source| !source.supports_lookup())
-        {
-            Ok(String::new())
-        } else {
-            refuse(StatusCode::NOT_FOUND, format!("{name}: no such user"))
-        }
     }
+    Ok(())
+}
 
-    /// Checks that the old name can no longer log in. After the move, that login would need only
-    /// the password.
-    async fn check_old_name_unused(
-        &self,
-        (from, to): (&str, &str),
-        force: bool,
-    ) -> Result<(), Box<Response>> {
-        let needs_approval = self.config.load().factors.reset_needs_two;
-        if force && !needs_approval {
-            return Ok(());
+/// Returns the records of `users` whose ownership matches `predicate`, each with the current
+/// account id.
+async fn select_records(
+    admin: &Admin,
+    users: &[String],
+    predicate: fn(&OwnerStatus) -> bool,
+) -> Result<Vec<(MfaRecord, Option<String>)>, Box<Response>> {
+    let factors = admin
+        .second_factors()
+        .map_err(|_| Box::new(change_error_response(&DocumentChangeError::NotReady)))?;
+    let mut selected = Vec::new();
+    for user in users {
+        let record = factors.find(&TypedName::new(user));
+        let record = record.map_err(|error| Box::new(change_error_response(&error.into())))?;
+        let owner = check_ownership(&admin.accounts, &record).await;
+        let (owner, id) = owner.map_err(|error| Box::new(lookup_error_response(&error)))?;
+        if predicate(&owner) {
+            selected.push((record, id));
         }
-        for source in &self.account_sources {
-            match source.check_account(from).await {
-                HandlerOutcome::Accepted(..) => {
-                    let remedy = if needs_approval {
-                        "With factors.reset_needs_two, use a reset instead"
-                    } else {
-                        "If both are the same user, repeat with --force"
-                    };
-                    let message = format!(
-                        "{from} can still log in, and would no longer need a second factor after \
-                         a move to {to}. {remedy}"
-                    );
-                    return Err(Box::new(error_response(StatusCode::CONFLICT, message)));
-                }
-                HandlerOutcome::Rejected(_) | HandlerOutcome::Restricted(_) => {}
-                HandlerOutcome::Busy | HandlerOutcome::Unavailable(_) => {
-                    return Err(Box::new(lookup_error_response(
-                        &OwnerLookupError::Unavailable(source.name()),
-                    )));
-                }
-            }
-        }
-        Ok(())
     }
-
-    /// Returns the records of `users` whose ownership matches `predicate`, each with the current
-    /// account id.
-    async fn select_records(
-        &self,
-        users: &[String],
-        predicate: fn(&OwnerStatus) -> bool,
-    ) -> Result<Vec<(MfaRecord, Option<String>)>, Box<Response>> {
-        let factors = self
-            .second_factors()
-            .map_err(|_| Box::new(change_error_response(&DocumentChangeError::NotReady)))?;
-        let mut selected = Vec::new();
-        for user in users {
-            let record = factors.find(&TypedName::new(user));
-            let record = record.map_err(|error| Box::new(change_error_response(&error.into())))?;
-            let owner = self.check_ownership(&record).await;
-            let (owner, id) = owner.map_err(|error| Box::new(lookup_error_response(&error)))?;
-            if predicate(&owner) {
-                selected.push((record, id));
-            }
-        }
-        Ok(selected)
-    }
+    Ok(selected)
 }
 
 pub(super) fn lookup_error_response(error: &OwnerLookupError) -> Response {
@@ -302,6 +303,7 @@ pub(super) async fn list(
         );
     }
     let result = admin
+        .scanner
         .run_scan(move |_| factors.list_protected_records())
         .await;
     let mut records = match result {
@@ -316,7 +318,7 @@ pub(super) async fn list(
     for record in &records {
         let source = account_source(&record.owner);
         *sources.entry(source.to_owned()).or_default() += 1;
-        match admin.check_ownership(record).await {
+        match check_ownership(&admin.accounts, record).await {
             Ok((OwnerStatus::Same, _)) => {}
             Ok((owner, _)) => {
                 users.push(OwnershipEntry {
@@ -347,7 +349,7 @@ pub(super) async fn clean(
 ) -> Response {
     let is_gone =
         |owner: &OwnerStatus| matches!(owner, OwnerStatus::Gone | OwnerStatus::GoneWithoutId);
-    let orphans = match admin.select_records(&users, is_gone).await {
+    let orphans = match select_records(&admin, &users, is_gone).await {
         Ok(orphans) => orphans,
         Err(response) => return *response,
     };
@@ -379,7 +381,7 @@ pub(super) async fn rebind(
     Json(UserListRequest { users }): Json<UserListRequest>,
 ) -> Response {
     let is_other = |owner: &OwnerStatus| *owner == OwnerStatus::Other;
-    let records = match admin.select_records(&users, is_other).await {
+    let records = match select_records(&admin, &users, is_other).await {
         Ok(records) => records,
         Err(response) => return *response,
     };
@@ -411,13 +413,17 @@ pub(super) async fn move_factors(
     let Ok(factors) = admin.second_factors().cloned() else {
         return change_error_response(&DocumentChangeError::NotReady);
     };
-    let id = match admin.find_account_id(to.as_str()).await {
+    let id = match find_account_id(&admin.accounts, to.as_str()).await {
         Ok(id) => id,
         Err(response) => return *response,
     };
-    if let Err(response) = admin
-        .check_old_name_unused((from.as_str(), to.as_str()), force)
-        .await
+    if let Err(response) = check_old_name_unused(
+        &admin.config,
+        &admin.accounts,
+        (from.as_str(), to.as_str()),
+        force,
+    )
+    .await
     {
         return *response;
     }

@@ -7,48 +7,32 @@ use castor_proto::ids::NodeName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Admin, AdminError};
+use super::AdminError;
 use castor_cluster::peer_query::PeerQueries;
+use castor_replication::driver::ReplicationHandle;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Admin {
-    /// Enables queries to peers, and registers the handlers for theirs.
-    #[must_use]
-    pub fn with_peer_queries(mut self, queries: Option<PeerQueries>) -> Self {
-        if let Some(queries) = &queries {
-            self.serve_refusal_queries(queries);
-            self.serve_event_queries(queries);
-        }
-        self.peer_queries = queries;
-        self
-    }
-
-    /// Returns the responses of the peers, and the names of those that did not respond.
-    pub(super) async fn query_peers<A: DeserializeOwned + Send + 'static>(
-        &self,
-        topic: &'static str,
-        query: &(impl Serialize + Clone + Send + Sync + 'static),
-    ) -> Result<(Vec<A>, Vec<NodeName>), AdminError> {
-        let status = self
-            .handle
-            .status()
-            .await
-            .map_err(AdminError::Replication)?;
-        let mut unresponsive: Vec<NodeName> =
-            status.peers.into_iter().map(|peer| peer.node).collect();
-        let mut responses = Vec::new();
-        if let Some(queries) = &self.peer_queries {
-            let results = queries.query_all::<A>(topic, query, QUERY_TIMEOUT).await;
-            for (node, response) in results {
-                if let Ok(response) = response {
-                    responses.push(response);
-                    unresponsive.retain(|other| *other != node);
-                }
+/// Returns the responses of the peers, and the names of those that did not respond.
+pub(super) async fn query_peers<A: DeserializeOwned + Send + 'static>(
+    handle: &ReplicationHandle,
+    peer_queries: Option<&PeerQueries>,
+    topic: &'static str,
+    query: &(impl Serialize + Clone + Send + Sync + 'static),
+) -> Result<(Vec<A>, Vec<NodeName>), AdminError> {
+    let status = handle.status().await.map_err(AdminError::Replication)?;
+    let mut unresponsive: Vec<NodeName> = status.peers.into_iter().map(|peer| peer.node).collect();
+    let mut responses = Vec::new();
+    if let Some(queries) = peer_queries {
+        let results = queries.query_all::<A>(topic, query, QUERY_TIMEOUT).await;
+        for (node, response) in results {
+            if let Ok(response) = response {
+                responses.push(response);
+                unresponsive.retain(|other| *other != node);
             }
         }
-        unresponsive.sort();
-        unresponsive.dedup();
-        Ok((responses, unresponsive))
     }
+    unresponsive.sort();
+    unresponsive.dedup();
+    Ok((responses, unresponsive))
 }

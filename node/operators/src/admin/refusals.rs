@@ -21,12 +21,17 @@ use jiff::SignedDuration;
 
 use super::access::{Actor, SupportAgent};
 use super::api::error_response;
+use super::help_desk::is_operator;
+use super::peers::query_peers;
+use super::scanner::StoreScanner;
 use super::{Admin, AdminError};
-use castor_audit::{AuditAction, RecentRefusal, RefusalReason};
-use castor_authn::AccountCheck;
+use castor_audit::{Audit, AuditAction, RecentRefusal, RefusalReason};
 use castor_authn::throttle::is_mask;
+use castor_authn::{AccountCheck, Throttle};
 use castor_cluster::peer_query::PeerQueries;
-use castor_services::connect;
+use castor_config::LiveConfig;
+use castor_replication::driver::ReplicationHandle;
+use castor_services::{ServiceRegistry, connect};
 use castor_user::UserKey;
 use castor_util::clock;
 
@@ -97,25 +102,186 @@ fn matches_reference(reference: &str, entry: &RecentRefusal) -> bool {
     matches_short_form || entry.event.request.as_deref() == Some(reference)
 }
 
-impl Admin {
-    pub(super) fn serve_refusal_queries(&self, queries: &PeerQueries) {
-        let admin = self.clone();
+/// Returns the matching refusals of all nodes that `agent` may see, newest first. Returns
+/// `None` if a help desk query has neither a user nor a reference.
+pub(crate) async fn visible_refusals(
+    admin: &Admin,
+    agent: &SupportAgent,
+    query: &RefusalQuery,
+) -> Result<Option<RefusalList>, AdminError> {
+    if !agent.is_help_desk {
+        return cluster_refusals(admin, &agent.actor, query).await.map(Some);
+    }
+    let mut selectors = [&query.user, &query.reference].into_iter().flatten();
+    if selectors.all(|text| text.trim().is_empty()) {
+        return Ok(None);
+    }
+    let mut results = cluster_refusals(admin, &agent.actor, query).await?;
+    let mut visibility = HashMap::new();
+    for refusal in std::mem::take(&mut results.refusals) {
+        let user = refusal.user.clone().unwrap_or_default();
+        let may_see = match visibility.get(&user) {
+            Some(cached) => *cached,
+            None => help_desk_may_see_typed_name(admin, &user).await,
+        };
+        visibility.insert(user, may_see);
+        results.withheld |= may_see.is_none();
+        if may_see == Some(true) {
+            results.refusals.push(redact_for_help_desk(refusal));
+        }
+    }
+    Ok(Some(results))
+}
+
+/// Returns whether the help desk may see the refusals for a name as typed at login, or `None`
+/// if that cannot be determined.
+async fn help_desk_may_see_typed_name(admin: &Admin, typed: &str) -> Option<bool> {
+    // Such refusals concern no known user.
+    if typed.is_empty() || is_mask(typed) {
+        return Some(true);
+    }
+    let config = admin.config.load_full();
+    let typed = config.authn.parse_typed_name(typed);
+    let typed = typed.as_str();
+    let mut user = typed.to_owned();
+    // Users may type an alias or another spelling of their canonical name.
+    for name in [typed, UserKey::new(typed).as_str()] {
+        if let Some(chain) = &admin.chain
+            && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
+        {
+            user = account.principal.name.into();
+            break;
+        }
+    }
+    is_unprivileged(admin, &user).await
+}
+
+/// Returns whether the help desk may see the sessions and refusals of this user, or `None` if
+/// that cannot be determined.
+pub(crate) async fn help_desk_may_see(admin: &Admin, user: &str) -> Option<bool> {
+    // *Security*: at login, the name in a session may resolve to another account. Neither
+    // account may be an operator's.
+    if is_unprivileged(admin, user).await? {
+        help_desk_may_see_typed_name(admin, user).await
+    } else {
+        Some(false)
+    }
+}
+
+async fn is_unprivileged(admin: &Admin, user: &str) -> Option<bool> {
+    match is_operator(admin, user).await {
+        Some(is_operator) => Some(!is_operator),
+        None => (admin.accounts.classify_unenrolled_user(user).await == MfaUserError::NoSuchUser)
+            .then_some(true),
+    }
+}
+
+async fn cluster_refusals(
+    admin: &Admin,
+    actor: &Actor,
+    query: &RefusalQuery,
+) -> Result<RefusalList, AdminError> {
+    let user = admin
+        .accounts
+        .optional_audit_name(query.user.as_ref())
+        .await;
+    admin.audit_action(actor, AuditAction::AuditListed, describe_query(query, user));
+    let (responses, unresponsive) = query_peers::<RefusalList>(
+        &admin.handle,
+        admin.peer_queries.as_ref(),
+        QUERY_TOPIC,
+        query,
+    )
+    .await?;
+    let mut merged = LocalRefusals::new(admin).page(query).await?;
+    for other in responses {
+        merged.more |= other.more;
+        merged.refusals.extend(other.refusals);
+    }
+    // All timestamps have the same format, so they sort as text.
+    merged
+        .refusals
+        .sort_by(|refusal, other| other.when.cmp(&refusal.when));
+    merged.more |= merged.refusals.len() > effective_limit(query);
+    merged.refusals.truncate(effective_limit(query));
+    for refusal in &mut merged.refusals {
+        explain_client_error(&admin.services, refusal);
+        refusal.explanation = render_advice(refusal);
+    }
+    merged.silent_nodes = unresponsive.iter().map(ToString::to_string).collect();
+    Ok(merged)
+}
+
+/// Adds advice for an OIDC client that sent an unknown client id or redirect URI.
+fn explain_client_error(services: &ServiceRegistry, refusal: &mut RefusalRecord) {
+    let requested = refusal.application.as_deref().unwrap_or_default();
+    if refusal.reason != RefusalReason::NotRegistered.name() || requested.is_empty() {
+        return;
+    }
+    let snapshot = services.snapshot();
+    let mut clients = snapshot.iter().filter(|service| service.oidc.is_some());
+    let sender = clients.find(|service| {
+        let id = service.client_id().unwrap_or_default();
+        let marker = format!("Details: {id} sent the redirect URI {requested}");
+        refusal.explanation.contains(&marker)
+    });
+    if let Some(client) = sender {
+        let registered = connect::describe_client(client).map(|client| client.redirect_uris);
+        let registered = registered.filter(|uris| !uris.is_empty());
+        refusal.registered = registered.unwrap_or_else(|| vec![client.service_id.clone()]);
+        refusal.explanation = format!(
+            "{} sends a redirect URI that is not in its definition. Correct the client's \
+             settings or the definition.",
+            client.name
+        );
+    } else if !requested.contains(':') {
+        // URLs and entity ids contain a colon.
+        refusal.explanation =
+            "No definition has this client id. Correct it in the client's settings, or \
+             register the client with `castor oidc add`."
+                .to_owned();
+    }
+}
+
+/// Searches the refusals that this node has recorded.
+#[derive(Clone)]
+pub(super) struct LocalRefusals {
+    handle: ReplicationHandle,
+    config: LiveConfig,
+    audit: Audit,
+    throttle: Throttle,
+    scanner: StoreScanner,
+}
+
+impl LocalRefusals {
+    pub(super) fn new(admin: &Admin) -> Self {
+        Self {
+            handle: admin.handle.clone(),
+            config: admin.config.clone(),
+            audit: admin.audit.clone(),
+            throttle: admin.throttle.clone(),
+            scanner: admin.scanner.clone(),
+        }
+    }
+
+    pub(super) fn serve_queries(self, queries: &PeerQueries) {
         queries.register(QUERY_TOPIC, move |_, query: RefusalQuery| {
-            let admin = admin.clone();
-            async move { admin.local_refusal_page(&query).await.ok() }
+            let local = self.clone();
+            async move { local.page(&query).await.ok() }
         });
     }
 
     /// Returns as many of this node's refusals as fit into a response.
-    async fn local_refusal_page(&self, query: &RefusalQuery) -> Result<RefusalList, AdminError> {
+    async fn page(&self, query: &RefusalQuery) -> Result<RefusalList, AdminError> {
         let limit = effective_limit(query);
         let extended = RefusalQuery {
             limit: Some(limit + 1),
             ..query.clone()
         };
-        let admin = self.clone();
+        let local = self.clone();
         let mut refusals = self
-            .run_lookup(move |_| admin.local_refusals(&extended))
+            .scanner
+            .run_lookup(move |_| local.search(&extended))
             .await?;
         let total = refusals.len();
         let mut bytes = 0;
@@ -131,140 +297,8 @@ impl Admin {
         })
     }
 
-    /// Returns the matching refusals of all nodes that `agent` may see, newest first. Returns
-    /// `None` if a help desk query has neither a user nor a reference.
-    pub(crate) async fn visible_refusals(
-        &self,
-        agent: &SupportAgent,
-        query: &RefusalQuery,
-    ) -> Result<Option<RefusalList>, AdminError> {
-        if !agent.is_help_desk {
-            return self.cluster_refusals(&agent.actor, query).await.map(Some);
-        }
-        let mut selectors = [&query.user, &query.reference].into_iter().flatten();
-        if selectors.all(|text| text.trim().is_empty()) {
-            return Ok(None);
-        }
-        let mut results = self.cluster_refusals(&agent.actor, query).await?;
-        let mut visibility = HashMap::new();
-        for refusal in std::mem::take(&mut results.refusals) {
-            let user = refusal.user.clone().unwrap_or_default();
-            let may_see = match visibility.get(&user) {
-                Some(cached) => *cached,
-                None => self.help_desk_may_see_typed_name(&user).await,
-            };
-            visibility.insert(user, may_see);
-            results.withheld |= may_see.is_none();
-            if may_see == Some(true) {
-                results.refusals.push(redact_for_help_desk(refusal));
-            }
-        }
-        Ok(Some(results))
-    }
-
-    /// Returns whether the help desk may see the refusals for a name as typed at login, or `None`
-    /// if that cannot be determined.
-    async fn help_desk_may_see_typed_name(&self, typed: &str) -> Option<bool> {
-        // Such refusals concern no known user.
-        if typed.is_empty() || is_mask(typed) {
-            return Some(true);
-        }
-        let config = self.config.load_full();
-        let typed = config.authn.parse_typed_name(typed);
-        let typed = typed.as_str();
-        let mut user = typed.to_owned();
-        // Users may type an alias or another spelling of their canonical name.
-        for name in [typed, UserKey::new(typed).as_str()] {
-            if let Some(chain) = &self.chain
-                && let AccountCheck::Allowed(account) = chain.check_by_name(name).await
-            {
-                user = account.principal.name.into();
-                break;
-            }
-        }
-        self.is_unprivileged(&user).await
-    }
-
-    /// Returns whether the help desk may see the sessions and refusals of this user, or `None` if
-    /// that cannot be determined.
-    pub(crate) async fn help_desk_may_see(&self, user: &str) -> Option<bool> {
-        // *Security*: at login, the name in a session may resolve to another account. Neither
-        // account may be an operator's.
-        if self.is_unprivileged(user).await? {
-            self.help_desk_may_see_typed_name(user).await
-        } else {
-            Some(false)
-        }
-    }
-
-    async fn is_unprivileged(&self, user: &str) -> Option<bool> {
-        match self.is_operator(user).await {
-            Some(is_operator) => Some(!is_operator),
-            None => (self.classify_unenrolled_user(user).await == MfaUserError::NoSuchUser)
-                .then_some(true),
-        }
-    }
-
-    async fn cluster_refusals(
-        &self,
-        actor: &Actor,
-        query: &RefusalQuery,
-    ) -> Result<RefusalList, AdminError> {
-        let user = self.optional_audit_name(query.user.as_ref()).await;
-        self.audit_action(actor, AuditAction::AuditListed, describe_query(query, user));
-        let (responses, unresponsive) = self.query_peers::<RefusalList>(QUERY_TOPIC, query).await?;
-        let mut merged = self.local_refusal_page(query).await?;
-        for other in responses {
-            merged.more |= other.more;
-            merged.refusals.extend(other.refusals);
-        }
-        // All timestamps have the same format, so they sort as text.
-        merged
-            .refusals
-            .sort_by(|refusal, other| other.when.cmp(&refusal.when));
-        merged.more |= merged.refusals.len() > effective_limit(query);
-        merged.refusals.truncate(effective_limit(query));
-        for refusal in &mut merged.refusals {
-            self.explain_client_error(refusal);
-            refusal.explanation = render_advice(refusal);
-        }
-        merged.silent_nodes = unresponsive.iter().map(ToString::to_string).collect();
-        Ok(merged)
-    }
-
-    /// Adds advice for an OIDC client that sent an unknown client id or redirect URI.
-    fn explain_client_error(&self, refusal: &mut RefusalRecord) {
-        let requested = refusal.application.as_deref().unwrap_or_default();
-        if refusal.reason != RefusalReason::NotRegistered.name() || requested.is_empty() {
-            return;
-        }
-        let snapshot = self.services.snapshot();
-        let mut clients = snapshot.iter().filter(|service| service.oidc.is_some());
-        let sender = clients.find(|service| {
-            let id = service.client_id().unwrap_or_default();
-            let marker = format!("Details: {id} sent the redirect URI {requested}");
-            refusal.explanation.contains(&marker)
-        });
-        if let Some(client) = sender {
-            let registered = connect::describe_client(client).map(|client| client.redirect_uris);
-            let registered = registered.filter(|uris| !uris.is_empty());
-            refusal.registered = registered.unwrap_or_else(|| vec![client.service_id.clone()]);
-            refusal.explanation = format!(
-                "{} sends a redirect URI that is not in its definition. Correct the client's \
-                 settings or the definition.",
-                client.name
-            );
-        } else if !requested.contains(':') {
-            // URLs and entity ids contain a colon.
-            refusal.explanation =
-                "No definition has this client id. Correct it in the client's settings, or \
-                 register the client with `castor oidc add`."
-                    .to_owned();
-        }
-    }
-
     /// Returns the matching refusals of this node, newest first.
-    pub fn local_refusals(&self, query: &RefusalQuery) -> Vec<RefusalRecord> {
+    fn search(&self, query: &RefusalQuery) -> Vec<RefusalRecord> {
         let now = clock::timestamp(self.handle.wall_now());
         let user = query.user.as_ref();
         let config = self.config.load();
@@ -462,7 +496,7 @@ pub(super) async fn list(
     Extension(agent): Extension<SupportAgent>,
     Query(query): Query<RefusalQuery>,
 ) -> Response {
-    match admin.visible_refusals(&agent, &query).await {
+    match visible_refusals(&admin, &agent, &query).await {
         Ok(Some(results)) => Json(results).into_response(),
         Ok(None) => error_response(
             StatusCode::BAD_REQUEST,

@@ -16,12 +16,12 @@ use super::access::Actor;
 use super::api::error_response;
 use super::documents::change_error_response;
 use castor_api::saml::{SamlKeyInfo, SamlKeysChanged, SamlPreview, SamlReport};
-use castor_audit::AuditAction;
+use castor_audit::{Audit, AuditAction};
 use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
 use castor_cluster::documents::{DocumentChange, Documents, Precondition, SAML_KEY};
 use castor_metadata::SpLookupError;
-use castor_services::RegisteredService;
 use castor_services::registry::RegistrySnapshot;
+use castor_services::{RegisteredService, ServiceRegistry};
 use castor_user::User;
 use castor_user::attributes::Attributes;
 
@@ -138,9 +138,14 @@ pub(super) async fn add(
         Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
     };
     let updates = [(id, Some(key))];
-    admin
-        .save_saml_keys(&documents, actor, updates.into(), Precondition::Absent)
-        .await
+    save_saml_keys(
+        &admin.audit,
+        &documents,
+        actor,
+        updates.into(),
+        Precondition::Absent,
+    )
+    .await
 }
 
 /// `POST /admin/v1/saml/keys/activate`: makes a key the signing key. The previous one stays
@@ -166,9 +171,14 @@ pub(super) async fn activate(
         };
     }
     let updates = keys.into_iter().map(|(id, key)| (id, Some(key)));
-    admin
-        .save_saml_keys(&documents, actor, updates.collect(), Precondition::Any)
-        .await
+    save_saml_keys(
+        &admin.audit,
+        &documents,
+        actor,
+        updates.collect(),
+        Precondition::Any,
+    )
+    .await
 }
 
 /// `POST /admin/v1/saml/keys/retire`: removes an inactive key.
@@ -195,7 +205,7 @@ pub(super) async fn retire(
         }
         Some(_) => {}
     }
-    if let Some(name) = admin.find_dependent_service(&retired, &remaining) {
+    if let Some(name) = find_dependent_service(&admin.services, &retired, &remaining) {
         let message = format!(
             "this key still signs for {name}: remove signingCredentialFingerprint or signingKeyAlgorithm from its \
              definition first"
@@ -203,9 +213,7 @@ pub(super) async fn retire(
         return error_response(StatusCode::CONFLICT, message);
     }
     let updates = vec![(request.id, None)];
-    admin
-        .save_saml_keys(&documents, actor, updates, Precondition::Any)
-        .await
+    save_saml_keys(&admin.audit, &documents, actor, updates, Precondition::Any).await
 }
 
 /// `POST /admin/v1/saml/trial`: previews what an SP would receive about a user.
@@ -227,7 +235,7 @@ pub(super) async fn preview(
     let user = User::decode(Principal { id, attributes });
     let job = tokio::task::spawn_blocking(move || {
         let snapshot = admin.services.snapshot();
-        admin.preview_saml_response(&snapshot, &application, &user)
+        preview_saml_response(admin.saml_preview.as_ref(), &snapshot, &application, &user)
     });
     // There is no result if the SP is not registered.
     let result = job.await.ok().flatten();
@@ -239,103 +247,98 @@ fn no_such_key(id: &str) -> Response {
     error_response(StatusCode::NOT_FOUND, message)
 }
 
-impl Admin {
-    /// Previews what an SP would receive about a user, under the first definition whose metadata
-    /// contains the SP. Returns `None` if there is no such definition, or the IdP is not
-    /// configured. May block.
-    pub(crate) fn preview_saml_response(
-        &self,
-        snapshot: &RegistrySnapshot,
-        entity_id: &str,
-        user: &User,
-    ) -> Option<SamlPreview> {
-        let run_preview = self.saml_preview.as_ref()?;
-        let mut skipped = Vec::new();
-        loop {
-            let service = snapshot.service_provider(entity_id, &skipped).ok()?;
-            match run_preview(service, entity_id, user) {
-                Ok(result) => {
-                    return Some(SamlPreview {
-                        skipped_definitions: skipped,
-                        ..result?
-                    });
-                }
-                Err(error) if error.allows_fallback(service) => skipped.push(service.id),
-                Err(_) => return None,
+/// Previews what an SP would receive about a user, under the first definition whose metadata
+/// contains the SP. Returns `None` if there is no such definition, or the IdP is not
+/// configured. May block.
+pub(crate) fn preview_saml_response(
+    saml_preview: Option<&SamlPreviewFn>,
+    snapshot: &RegistrySnapshot,
+    entity_id: &str,
+    user: &User,
+) -> Option<SamlPreview> {
+    let run_preview = saml_preview?;
+    let mut skipped = Vec::new();
+    loop {
+        let service = snapshot.service_provider(entity_id, &skipped).ok()?;
+        match run_preview(service, entity_id, user) {
+            Ok(result) => {
+                return Some(SamlPreview {
+                    skipped_definitions: skipped,
+                    ..result?
+                });
             }
+            Err(error) if error.allows_fallback(service) => skipped.push(service.id),
+            Err(_) => return None,
         }
     }
+}
 
-    /// Returns the name of a service that accepts one of the `retired` keys but none of the
-    /// `remaining` ones.
-    fn find_dependent_service(
-        &self,
-        retired: &[(String, StoredSamlKey)],
-        remaining: &[(String, StoredSamlKey)],
-    ) -> Option<String> {
-        let certificates = |keys: &[(String, StoredSamlKey)]| {
-            let credentials = keys.iter().filter_map(|(_, key)| key.credential().ok());
-            credentials
-                .map(|key| key.certificate().clone())
-                .collect::<Vec<_>>()
+/// Returns the name of a service that accepts one of the `retired` keys but none of the
+/// `remaining` ones.
+fn find_dependent_service(
+    services: &ServiceRegistry,
+    retired: &[(String, StoredSamlKey)],
+    remaining: &[(String, StoredSamlKey)],
+) -> Option<String> {
+    let certificates = |keys: &[(String, StoredSamlKey)]| {
+        let credentials = keys.iter().filter_map(|(_, key)| key.credential().ok());
+        credentials
+            .map(|key| key.certificate().clone())
+            .collect::<Vec<_>>()
+    };
+    let (retired, remaining) = (certificates(retired), certificates(remaining));
+    let services = services.snapshot();
+    let dependent = services.iter().find(|service| {
+        let signing = service.saml.as_ref().map(|saml| &saml.signing);
+        let accepts = |keys: &[Certificate]| {
+            signing.is_some_and(|signing| keys.iter().any(|key| signing.allows_key(key)))
         };
-        let (retired, remaining) = (certificates(retired), certificates(remaining));
-        let services = self.services.snapshot();
-        let dependent = services.iter().find(|service| {
-            let signing = service.saml.as_ref().map(|saml| &saml.signing);
-            let accepts = |keys: &[Certificate]| {
-                signing.is_some_and(|signing| keys.iter().any(|key| signing.allows_key(key)))
-            };
-            accepts(&retired) && !accepts(&remaining)
-        });
-        dependent.map(|service| service.name.clone())
-    }
+        accepts(&retired) && !accepts(&remaining)
+    });
+    dependent.map(|service| service.name.clone())
+}
 
-    async fn save_saml_keys(
-        self,
-        documents: &Documents,
-        actor: Actor,
-        keys: Vec<(String, Option<StoredSamlKey>)>,
-        precondition: Precondition,
-    ) -> Response {
-        let ids = keys.iter().map(|(id, _)| id.clone()).collect();
-        let texts = keys
-            .into_iter()
-            .map(|(id, key)| (id, key.map(|key| key.to_text())));
-        let kind = (SAML_KEY, AuditAction::SamlKeyChanged);
-        match self
-            .save_signing_keys(documents, &actor, kind, texts, &precondition)
-            .await
-        {
-            Ok(()) => Json(SamlKeysChanged { keys: ids }).into_response(),
-            Err(response) => *response,
-        }
+async fn save_saml_keys(
+    audit: &Audit,
+    documents: &Documents,
+    actor: Actor,
+    keys: Vec<(String, Option<StoredSamlKey>)>,
+    precondition: Precondition,
+) -> Response {
+    let ids = keys.iter().map(|(id, _)| id.clone()).collect();
+    let texts = keys
+        .into_iter()
+        .map(|(id, key)| (id, key.map(|key| key.to_text())));
+    let kind = (SAML_KEY, AuditAction::SamlKeyChanged);
+    match save_signing_keys(audit, documents, &actor, kind, texts, &precondition).await {
+        Ok(()) => Json(SamlKeysChanged { keys: ids }).into_response(),
+        Err(response) => *response,
     }
+}
 
-    /// Saves or removes the signing keys of a protocol, and audits each change.
-    pub(super) async fn save_signing_keys(
-        &self,
-        documents: &Documents,
-        actor: &Actor,
-        (kind, action): (&str, AuditAction),
-        keys: impl Iterator<Item = (String, Option<String>)>,
-        precondition: &Precondition,
-    ) -> Result<(), Box<Response>> {
-        let changes = keys.map(|(id, content)| DocumentChange {
-            id: DocumentId::new(kind, id),
-            content,
-            precondition: precondition.clone(),
-        });
-        let result = documents.commit(changes.collect(), &actor.name).await;
-        for version in &result
-            .map_err(|error| change_error_response(&error))?
-            .versions
-        {
-            let resource = format!("{}, version {}", version.id().key, version.stamp());
-            self.audit_action(actor, action, resource);
-        }
-        // The response lists the stored keys, so it is correct even if they are still being loaded.
-        documents.wait_until_applied().await.ok();
-        Ok(())
+/// Saves or removes the signing keys of a protocol, and audits each change.
+pub(super) async fn save_signing_keys(
+    audit: &Audit,
+    documents: &Documents,
+    actor: &Actor,
+    (kind, action): (&str, AuditAction),
+    keys: impl Iterator<Item = (String, Option<String>)>,
+    precondition: &Precondition,
+) -> Result<(), Box<Response>> {
+    let changes = keys.map(|(id, content)| DocumentChange {
+        id: DocumentId::new(kind, id),
+        content,
+        precondition: precondition.clone(),
+    });
+    let result = documents.commit(changes.collect(), &actor.name).await;
+    for version in &result
+        .map_err(|error| change_error_response(&error))?
+        .versions
+    {
+        let resource = format!("{}, version {}", version.id().key, version.stamp());
+        actor.audit(audit, action, resource);
     }
+    // The response lists the stored keys, so it is correct even if they are still being loaded.
+    documents.wait_until_applied().await.ok();
+    Ok(())
 }

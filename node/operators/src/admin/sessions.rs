@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
@@ -13,28 +12,30 @@ use castor_proto::ticket::{Payload, TicketBody, TicketKey, TicketKind};
 use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::Destroyed;
 use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
+use super::AdminError;
 use super::access::Actor;
-use super::lookup;
 use super::lookup::ticket_handle;
-use super::{Admin, AdminError};
+use super::scanner::StoreScanner;
+use super::{AdminParts, lookup};
 
-use castor_audit::AuditAction;
+use castor_audit::{Audit, AuditAction};
 use castor_cluster::tickets::{OfflineAccess, TicketError, Tickets};
+use castor_config::LiveConfig;
 use castor_sso::gate::LoginRevocation;
-use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason};
+use castor_sso::slo::{LogoutOrigin, SessionEnd, SessionEndReason, SingleLogout};
 use castor_user::name::is_equivalent;
 use castor_user::{SessionData, UserKey, UserName};
 
 /// The default number of sessions in a response.
 const DEFAULT_SESSION_LIMIT: usize = 100;
 pub const MAX_SESSION_LIMIT: usize = 10_000;
+/// Limits the requests that end sessions. Each continues after its client has disconnected.
+const MAX_CONCURRENT_TERMINATIONS: usize = 4;
 /// How many sessions are ended concurrently. Each waits for every peer.
 const TERMINATION_CONCURRENCY: usize = 32;
-const SCAN_PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Selects sessions. A session must match every given field. Fields marked `serde(skip)` are for
 /// internal use.
@@ -255,55 +256,37 @@ pub enum SessionSelection {
     Any,
 }
 
-impl Admin {
-    /// Runs a long job, such as a scan of the store, on a blocking thread. Fails if too many are
-    /// running.
-    pub(crate) async fn run_scan<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
-    ) -> Result<T, AdminError> {
-        let permit = timeout(
-            SCAN_PERMIT_TIMEOUT,
-            Arc::clone(&self.scan_permits).acquire_owned(),
-        );
-        let Ok(Ok(permit)) = permit.await else {
-            return Err(AdminError::TooManyScans);
-        };
-        self.run_blocking(permit, work).await
-    }
+/// Finds and ends sessions. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct SessionManager {
+    handle: ReplicationHandle,
+    config: LiveConfig,
+    audit: Audit,
+    slo: SingleLogout,
+    scanner: StoreScanner,
+    termination_permits: Arc<Semaphore>,
+}
 
-    /// Runs a short job, such as a lookup of a user's sessions, on a blocking thread.
-    pub(crate) async fn run_lookup<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
-    ) -> Result<T, AdminError> {
-        let permit = Arc::clone(&self.lookup_permits).acquire_owned().await;
-        let permit = permit.map_err(|error| AdminError::Internal(error.to_string()))?;
-        self.run_blocking(permit, work).await
-    }
-
-    async fn run_blocking<T: Send + 'static>(
-        &self,
-        permit: OwnedSemaphorePermit,
-        work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
-    ) -> Result<T, AdminError> {
-        let handle = self.handle.clone();
-        let job = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            work(&handle)
-        });
-        job.await
-            .map_err(|error| AdminError::Internal(error.to_string()))
+impl SessionManager {
+    pub(super) fn new(parts: &AdminParts, scanner: StoreScanner) -> Self {
+        Self {
+            handle: parts.handle.clone(),
+            config: parts.config.clone(),
+            audit: parts.audit.clone(),
+            slo: parts.slo.clone(),
+            scanner,
+            termination_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_TERMINATIONS)),
+        }
     }
 
     /// Finds sessions, the most recently used first.
-    pub(crate) async fn find_sessions(
+    pub(crate) async fn find(
         &self,
         filter: &SessionFilter,
         selection: SessionSelection,
     ) -> Result<SessionMatches, AdminError> {
         let query = filter.clone();
-        let found = self.run_lookup(move |handle| {
+        let found = self.scanner.run_lookup(move |handle| {
             let keys = lookup::candidate_sessions(handle, &query)?;
             Some(search(handle, &query, selection, Some(keys)))
         });
@@ -311,42 +294,44 @@ impl Admin {
             return Ok(found);
         }
         let query = filter.clone();
-        self.run_scan(move |handle| search(handle, &query, selection, None))
+        self.scanner
+            .run_scan(move |handle| search(handle, &query, selection, None))
             .await
     }
 
     /// Counts the sessions of the whole cluster.
     pub(crate) async fn activity(&self) -> Result<SessionActivity, AdminError> {
-        self.run_scan(|handle| {
-            let now = handle.now();
-            let mut activity = SessionActivity {
-                sessions: 0,
-                logins_per_minute: [0; 60],
-            };
-            handle.store().visit(TicketKind::Tgt, &mut |entry| {
-                let body = entry.body.as_ref();
-                let body = body.and_then(|body| TicketBody::decode(body).ok());
-                if let Some(body) = body.filter(|body| is_live(&entry, body, now))
-                    && let Payload::Tgt(tgt) = &body.payload
-                {
-                    activity.sessions += 1;
-                    let minute = now.saturating_sub(tgt.authenticated_at) / 60_000;
-                    let minute = usize::try_from(minute).unwrap_or(usize::MAX);
-                    if let Some(count) = activity.logins_per_minute.get_mut(minute) {
-                        *count += 1;
+        self.scanner
+            .run_scan(|handle| {
+                let now = handle.now();
+                let mut activity = SessionActivity {
+                    sessions: 0,
+                    logins_per_minute: [0; 60],
+                };
+                handle.store().visit(TicketKind::Tgt, &mut |entry| {
+                    let body = entry.body.as_ref();
+                    let body = body.and_then(|body| TicketBody::decode(body).ok());
+                    if let Some(body) = body.filter(|body| is_live(&entry, body, now))
+                        && let Payload::Tgt(tgt) = &body.payload
+                    {
+                        activity.sessions += 1;
+                        let minute = now.saturating_sub(tgt.authenticated_at) / 60_000;
+                        let minute = usize::try_from(minute).unwrap_or(usize::MAX);
+                        if let Some(count) = activity.logins_per_minute.get_mut(minute) {
+                            *count += 1;
+                        }
                     }
-                }
-                true
-            });
-            activity
-        })
-        .await
+                    true
+                });
+                activity
+            })
+            .await
     }
 
     /// Ends the matching sessions, up to the filter's limit, and sends the logout requests.
     /// Continues if the client disconnects. If the filter selects all sessions of a user, the
     /// user's pending logins end too.
-    pub async fn end_sessions(
+    pub async fn end(
         &self,
         actor: &Actor,
         filter: &SessionFilter,
@@ -354,12 +339,12 @@ impl Admin {
         let Ok(permit) = Arc::clone(&self.termination_permits).try_acquire_owned() else {
             return Err(AdminError::TooManyTerminations);
         };
-        let (admin, actor, filter) = (self.clone(), actor.clone(), filter.clone());
+        let (manager, actor, filter) = (self.clone(), actor.clone(), filter.clone());
         let work = async move {
             let _permit = permit;
-            let revoked = revoke_logins(&admin, &filter).await;
-            let found = admin.find_sessions(&filter, SessionSelection::Any).await?;
-            let mut ended = end_all(&admin, &actor, found).await;
+            let revoked = manager.revoke_logins(&filter).await;
+            let found = manager.find(&filter, SessionSelection::Any).await?;
+            let mut ended = manager.end_all(&actor, found).await;
             ended.failure = ended
                 .failure
                 .or(revoked.err().map(|error| error.to_string()));
@@ -368,21 +353,101 @@ impl Admin {
         let ended = tokio::spawn(work).await;
         ended.unwrap_or_else(|error| Err(AdminError::Internal(error.to_string())))
     }
-}
 
-async fn revoke_logins(admin: &Admin, filter: &SessionFilter) -> Result<(), TicketError> {
-    let tickets = Tickets::new(admin.handle.clone(), admin.config.clone());
-    for batch in filter.revocations().chunks(TERMINATION_CONCURRENCY) {
-        let mut writes = JoinSet::new();
-        for &revocation in batch {
-            let tickets = tickets.clone();
-            writes.spawn(async move { revocation.publish(&tickets).await });
+    async fn revoke_logins(&self, filter: &SessionFilter) -> Result<(), TicketError> {
+        let tickets = Tickets::new(self.handle.clone(), self.config.clone());
+        for batch in filter.revocations().chunks(TERMINATION_CONCURRENCY) {
+            let mut writes = JoinSet::new();
+            for &revocation in batch {
+                let tickets = tickets.clone();
+                writes.spawn(async move { revocation.publish(&tickets).await });
+            }
+            for result in writes.join_all().await {
+                result?;
+            }
         }
-        for result in writes.join_all().await {
-            result?;
-        }
+        Ok(())
     }
-    Ok(())
+
+    async fn end_all(&self, actor: &Actor, found: SessionMatches) -> TerminationResult {
+        let mut result = TerminationResult {
+            more: found.more,
+            ..TerminationResult::default()
+        };
+        let ring = self.handle.keyring();
+        let mut in_flight = JoinSet::new();
+        let mut sessions = found.sessions.into_iter();
+        loop {
+            // After a failure no further session is ended, but those already begun are awaited and counted.
+            while result.failure.is_none() && in_flight.len() < TERMINATION_CONCURRENCY {
+                let Some(session) = sessions.next() else {
+                    break;
+                };
+                let handle = self.handle.clone();
+                in_flight.spawn(async move {
+                    let key = session.entry.key;
+                    let reason = DestroyReason::Operator;
+                    let destroyed = handle.destroy_key(key, TicketKind::Tgt, reason).await;
+                    (session, destroyed)
+                });
+            }
+            match in_flight.join_next().await {
+                Some(Ok((session, Ok(destroyed)))) => {
+                    result.unconfirmed += usize::from(destroyed.missing > 0);
+                    let id = session.body.id.masked();
+                    let resource = format!("{id} of {}", session.tgt.principal.name);
+                    actor.audit(
+                        &self.audit,
+                        AuditAction::TicketGrantingTicketDestroyed,
+                        resource,
+                    );
+                    let handle = ticket_handle(&ring, &session.entry.key);
+                    let notified_services = self.notify_services(actor, session, destroyed);
+                    result.sessions.push(EndedSession {
+                        handle,
+                        notified_services,
+                    });
+                }
+                Some(Ok((_, Err(error)))) => result.failure = Some(error.to_string()),
+                Some(Err(error)) => result.failure = Some(error.to_string()),
+                None => break,
+            }
+        }
+        result
+    }
+
+    /// Sends the logout requests of an ended session without waiting for responses. Returns the URLs of
+    /// the notified services.
+    fn notify_services(
+        &self,
+        actor: &Actor,
+        session: StoredSession,
+        destroyed: Destroyed,
+    ) -> Vec<String> {
+        // The request that ended the session first has sent the logout requests.
+        if destroyed.already {
+            return Vec::new();
+        }
+        let visited = destroyed.services.clone();
+        let notified = self.slo.notify(SessionEnd {
+            key: session.entry.key,
+            masked: session.body.id.masked(),
+            principal: Some(session.tgt.principal),
+            partial: destroyed.missing > 0,
+            visited: destroyed.services,
+            reason: SessionEndReason::Operator,
+            origin: LogoutOrigin {
+                actor: Some(actor.name.clone()),
+                client: actor.client,
+                request: None,
+            },
+            requester: None,
+        });
+        let notified = visited.iter().filter(|(key, _)| notified.contains(key));
+        notified
+            .map(|(_, visited)| castor_audit::mask_tickets(&visited.url))
+            .collect()
+    }
 }
 
 /// Searches the sessions in `keys`, or all sessions if it is `None`.
@@ -423,82 +488,6 @@ fn search(
         total,
         more,
     }
-}
-
-async fn end_all(admin: &Admin, actor: &Actor, found: SessionMatches) -> TerminationResult {
-    let mut result = TerminationResult {
-        more: found.more,
-        ..TerminationResult::default()
-    };
-    let ring = admin.handle.keyring();
-    let mut in_flight = JoinSet::new();
-    let mut sessions = found.sessions.into_iter();
-    loop {
-        // After a failure no further session is ended, but those already begun are awaited and counted.
-        while result.failure.is_none() && in_flight.len() < TERMINATION_CONCURRENCY {
-            let Some(session) = sessions.next() else {
-                break;
-            };
-            let handle = admin.handle.clone();
-            in_flight.spawn(async move {
-                let key = session.entry.key;
-                let reason = DestroyReason::Operator;
-                let destroyed = handle.destroy_key(key, TicketKind::Tgt, reason).await;
-                (session, destroyed)
-            });
-        }
-        match in_flight.join_next().await {
-            Some(Ok((session, Ok(destroyed)))) => {
-                result.unconfirmed += usize::from(destroyed.missing > 0);
-                let id = session.body.id.masked();
-                let resource = format!("{id} of {}", session.tgt.principal.name);
-                admin.audit_action(actor, AuditAction::TicketGrantingTicketDestroyed, resource);
-                let handle = ticket_handle(&ring, &session.entry.key);
-                let notified_services = notify_services(admin, actor, session, destroyed);
-                result.sessions.push(EndedSession {
-                    handle,
-                    notified_services,
-                });
-            }
-            Some(Ok((_, Err(error)))) => result.failure = Some(error.to_string()),
-            Some(Err(error)) => result.failure = Some(error.to_string()),
-            None => break,
-        }
-    }
-    result
-}
-
-/// Sends the logout requests of an ended session without waiting for responses. Returns the URLs of
-/// the notified services.
-fn notify_services(
-    admin: &Admin,
-    actor: &Actor,
-    session: StoredSession,
-    destroyed: Destroyed,
-) -> Vec<String> {
-    // The request that ended the session first has sent the logout requests.
-    if destroyed.already {
-        return Vec::new();
-    }
-    let visited = destroyed.services.clone();
-    let notified = admin.slo.notify(SessionEnd {
-        key: session.entry.key,
-        masked: session.body.id.masked(),
-        principal: Some(session.tgt.principal),
-        partial: destroyed.missing > 0,
-        visited: destroyed.services,
-        reason: SessionEndReason::Operator,
-        origin: LogoutOrigin {
-            actor: Some(actor.name.clone()),
-            client: actor.client,
-            request: None,
-        },
-        requester: None,
-    });
-    let notified = visited.iter().filter(|(key, _)| notified.contains(key));
-    notified
-        .map(|(_, visited)| castor_audit::mask_tickets(&visited.url))
-        .collect()
 }
 
 /// A session that was ended.

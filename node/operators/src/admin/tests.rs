@@ -417,7 +417,7 @@ async fn scan_limit_does_not_block_lookup_by_user() {
         "/admin/v1/sessions?user=jane",
     );
     let take_permit = || {
-        Arc::clone(&fixture.admin.scan_permits)
+        Arc::clone(&fixture.admin.scanner.scan_permits)
             .try_acquire_owned()
             .unwrap()
     };

@@ -3,8 +3,9 @@
 use serde::Deserialize;
 
 use super::access::Actor;
+use super::accounts::AccountLookup;
 use super::{Admin, AdminError};
-use castor_audit::AuditAction;
+use castor_audit::{Audit, AuditAction};
 use castor_authn::throttle::{PartialClearError, ThrottleCounter, ThrottleFilter};
 
 /// Selects counters; a counter must match every given field.
@@ -58,60 +59,68 @@ impl ThrottleQuery {
     }
 }
 
-impl Admin {
-    pub(crate) async fn audit_throttle_search(&self, actor: &Actor, query: &ThrottleQuery) {
-        let criteria = self.describe_throttle_query(query).await;
-        self.audit_action(actor, AuditAction::ThrottlesListed, criteria);
-    }
+pub(crate) async fn audit_throttle_search(
+    accounts: &AccountLookup,
+    audit: &Audit,
+    actor: &Actor,
+    query: &ThrottleQuery,
+) {
+    let criteria = describe_throttle_query(accounts, query).await;
+    actor.audit(audit, AuditAction::ThrottlesListed, criteria);
+}
 
-    async fn describe_throttle_query(&self, query: &ThrottleQuery) -> String {
-        let redacted = ThrottleQuery {
-            user: self.optional_audit_name(query.user.as_ref()).await,
-            ..query.clone()
-        };
-        redacted.describe()
-    }
+async fn describe_throttle_query(accounts: &AccountLookup, query: &ThrottleQuery) -> String {
+    let redacted = ThrottleQuery {
+        user: accounts.optional_audit_name(query.user.as_ref()).await,
+        ..query.clone()
+    };
+    redacted.describe()
+}
 
-    /// Returns the matching counters. Without `all`, only those that currently block logins.
-    pub(crate) async fn find_throttles(
-        &self,
-        query: &ThrottleQuery,
-    ) -> Result<Vec<ThrottleCounter>, AdminError> {
-        self.scan_throttles(query.to_filter(!query.all)).await
-    }
+/// Returns the matching counters. Without `all`, only those that currently block logins.
+pub(crate) async fn find_throttles(
+    admin: &Admin,
+    query: &ThrottleQuery,
+) -> Result<Vec<ThrottleCounter>, AdminError> {
+    scan_throttles(admin, query.to_filter(!query.all)).await
+}
 
-    /// Clears every counter that matches, and returns their number.
-    pub(crate) async fn clear_throttles(
-        &self,
-        actor: &Actor,
-        query: &ThrottleQuery,
-    ) -> Result<usize, AdminError> {
-        let counters = self.scan_throttles(query.to_filter(false)).await?;
-        let (criteria, total) = (self.describe_throttle_query(query).await, counters.len());
-        match self.throttle.clear(&counters).await {
-            Ok(()) => {
-                let resource = format!("{criteria}: {total} cleared");
-                self.audit_action(actor, AuditAction::ThrottlesCleared, resource);
-                Ok(total)
-            }
-            Err(PartialClearError { cleared, error }) => {
-                let resource = format!("{criteria}: {cleared} of {total} cleared: {error}");
-                self.audit_action(actor, AuditAction::ThrottlesCleared, resource);
-                Err(AdminError::Replication(error))
-            }
+/// Clears every counter that matches, and returns their number.
+pub(crate) async fn clear_throttles(
+    admin: &Admin,
+    actor: &Actor,
+    query: &ThrottleQuery,
+) -> Result<usize, AdminError> {
+    let counters = scan_throttles(admin, query.to_filter(false)).await?;
+    let (criteria, total) = (
+        describe_throttle_query(&admin.accounts, query).await,
+        counters.len(),
+    );
+    match admin.throttle.clear(&counters).await {
+        Ok(()) => {
+            let resource = format!("{criteria}: {total} cleared");
+            admin.audit_action(actor, AuditAction::ThrottlesCleared, resource);
+            Ok(total)
+        }
+        Err(PartialClearError { cleared, error }) => {
+            let resource = format!("{criteria}: {cleared} of {total} cleared: {error}");
+            admin.audit_action(actor, AuditAction::ThrottlesCleared, resource);
+            Err(AdminError::Replication(error))
         }
     }
+}
 
-    /// Searches the counters on a blocking thread.
-    async fn scan_throttles(
-        &self,
-        mut filter: ThrottleFilter,
-    ) -> Result<Vec<ThrottleCounter>, AdminError> {
-        let services = self.services.snapshot();
-        let clients = services.iter().filter_map(|service| service.oidc.as_ref());
-        filter.clients = clients.map(|client| client.client_id.clone()).collect();
-        let throttle = self.throttle.clone();
-        self.run_scan(move |_| throttle.list_counters(&filter))
-            .await
-    }
+/// Searches the counters on a blocking thread.
+async fn scan_throttles(
+    admin: &Admin,
+    mut filter: ThrottleFilter,
+) -> Result<Vec<ThrottleCounter>, AdminError> {
+    let services = admin.services.snapshot();
+    let clients = services.iter().filter_map(|service| service.oidc.as_ref());
+    filter.clients = clients.map(|client| client.client_id.clone()).collect();
+    let throttle = admin.throttle.clone();
+    admin
+        .scanner
+        .run_scan(move |_| throttle.list_counters(&filter))
+        .await
 }

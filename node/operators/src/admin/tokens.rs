@@ -10,6 +10,8 @@ use serde::Deserialize;
 use super::access::Actor;
 use super::api::error_response;
 use super::documents::change_error_response;
+use super::factors::check_reset_target;
+use super::help_desk::find_factor_owner;
 use super::{Admin, AdminError};
 use castor_api::factors::{FactorImportResult, MfaUserError};
 use castor_api::tokens::{
@@ -51,82 +53,81 @@ pub(crate) enum TokenOperation {
     Remove,
 }
 
-impl Admin {
-    pub(crate) async fn list_hardware_tokens(
-        &self,
-        actor: &Actor,
-    ) -> Result<Vec<TokenInventoryEntry>, AdminError> {
-        self.audit_action(actor, AuditAction::SecondFactorsListed, "tokens".to_owned());
-        let factors = self.second_factors()?.clone();
-        Ok(self.run_scan(move |_| factors.list_tokens()).await??)
-    }
+pub(crate) async fn list_hardware_tokens(
+    admin: &Admin,
+    actor: &Actor,
+) -> Result<Vec<TokenInventoryEntry>, AdminError> {
+    admin.audit_action(actor, AuditAction::SecondFactorsListed, "tokens".to_owned());
+    let factors = admin.second_factors()?.clone();
+    Ok(admin
+        .scanner
+        .run_scan(move |_| factors.list_tokens())
+        .await??)
+}
 
-    /// Applies an operation to a token, and returns its current or former holder. Continues if the
-    /// client disconnects.
-    pub(crate) async fn change_token(
-        &self,
-        actor: &Actor,
-        serial: &str,
-        operation: TokenOperation,
-    ) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
-        let (admin, actor, serial) = (self.clone(), actor.clone(), serial.trim().to_owned());
-        let job =
-            tokio::spawn(
-                async move { admin.perform_token_change(&actor, &serial, operation).await },
-            );
-        let join_error =
-            |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
-        job.await.map_err(join_error)?
-    }
+/// Applies an operation to a token, and returns its current or former holder. Continues if the
+/// client disconnects.
+pub(crate) async fn change_token(
+    admin: &Admin,
+    actor: &Actor,
+    serial: &str,
+    operation: TokenOperation,
+) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
+    let (admin, actor, serial) = (admin.clone(), actor.clone(), serial.trim().to_owned());
+    let job =
+        tokio::spawn(async move { perform_token_change(&admin, &actor, &serial, operation).await });
+    let join_error =
+        |error: tokio::task::JoinError| DocumentChangeError::Rejected(error.to_string());
+    job.await.map_err(join_error)?
+}
 
-    async fn perform_token_change(
-        &self,
-        actor: &Actor,
-        serial: &str,
-        operation: TokenOperation,
-    ) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
-        let factors = self
-            .second_factors()
-            .map_err(|_| DocumentChangeError::NotReady)?;
-        let author = actor.identity.as_str();
-        let (result, action, notification) = match operation {
-            TokenOperation::Assign(user) => (
-                factors.assign_token(serial, &user, author).await?,
-                AuditAction::TokenAssigned,
-                Some(MfaEvent::Added(Factor::Totp)),
-            ),
-            TokenOperation::Unassign => (
-                factors.unassign_token(serial, author).await?,
-                AuditAction::TokenUnassigned,
-                Some(MfaEvent::Removed(Factor::Totp)),
-            ),
-            TokenOperation::Remove => {
-                let removed = factors.delete_token(serial, author).await?;
-                let removed = removed.map(|()| UserName::default());
-                (removed, AuditAction::TokensChanged, None)
-            }
-        };
-        if let Ok(user) = &result {
-            let resource = match notification {
-                Some(_) => format!("{serial}: {user}"),
-                None => format!("{serial}: removed"),
-            };
-            self.audit_action(actor, action, resource);
-            if let Some(notification) = notification {
-                let notice = MfaNotification {
-                    event: notification,
-                    user: user.clone(),
-                    attributes: Vec::new(),
-                    origin: None,
-                };
-                factors.notify(
-                    notice,
-                    &format!("token {serial} {}", self.handle.wall_now()),
-                );
-            }
+async fn perform_token_change(
+    admin: &Admin,
+    actor: &Actor,
+    serial: &str,
+    operation: TokenOperation,
+) -> Result<Result<UserName, TokenAssignmentError>, DocumentChangeError> {
+    let factors = admin
+        .second_factors()
+        .map_err(|_| DocumentChangeError::NotReady)?;
+    let author = actor.identity.as_str();
+    let (result, action, notification) = match operation {
+        TokenOperation::Assign(user) => (
+            factors.assign_token(serial, &user, author).await?,
+            AuditAction::TokenAssigned,
+            Some(MfaEvent::Added(Factor::Totp)),
+        ),
+        TokenOperation::Unassign => (
+            factors.unassign_token(serial, author).await?,
+            AuditAction::TokenUnassigned,
+            Some(MfaEvent::Removed(Factor::Totp)),
+        ),
+        TokenOperation::Remove => {
+            let removed = factors.delete_token(serial, author).await?;
+            let removed = removed.map(|()| UserName::default());
+            (removed, AuditAction::TokensChanged, None)
         }
-        Ok(result)
+    };
+    if let Ok(user) = &result {
+        let resource = match notification {
+            Some(_) => format!("{serial}: {user}"),
+            None => format!("{serial}: removed"),
+        };
+        admin.audit_action(actor, action, resource);
+        if let Some(notification) = notification {
+            let notice = MfaNotification {
+                event: notification,
+                user: user.clone(),
+                attributes: Vec::new(),
+                origin: None,
+            };
+            factors.notify(
+                notice,
+                &format!("token {serial} {}", admin.handle.wall_now()),
+            );
+        }
     }
+    Ok(result)
 }
 
 fn token_info(token: TokenInventoryEntry) -> HardwareTokenSummary {
@@ -152,7 +153,7 @@ pub(super) async fn list(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    match admin.list_hardware_tokens(&actor).await {
+    match list_hardware_tokens(&admin, &actor).await {
         Ok(tokens) => {
             let tokens: Vec<HardwareTokenSummary> = tokens.into_iter().map(token_info).collect();
             Json(HardwareTokenList { tokens }).into_response()
@@ -200,7 +201,7 @@ pub(super) async fn import(
 }
 
 async fn change(admin: &Admin, actor: &Actor, serial: &str, operation: TokenOperation) -> Response {
-    change_response(serial, admin.change_token(actor, serial, operation).await)
+    change_response(serial, change_token(admin, actor, serial, operation).await)
 }
 
 fn change_response(
@@ -239,7 +240,7 @@ pub(super) async fn assign(
             "specify the user who gets the token",
         );
     }
-    let problem = admin.check_reset_target(user.as_str()).await;
+    let problem = check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await;
     // It is normal that the recipient of a token has no factor yet.
     let problem = problem.filter(|problem| !force && *problem != MfaUserError::NoFactor);
     if let Some(problem) = problem {
@@ -247,7 +248,7 @@ pub(super) async fn assign(
             format!("{user}: {problem}. Check the spelling. If it is correct, repeat with --force");
         return error_response(StatusCode::NOT_FOUND, message);
     }
-    match admin.find_factor_owner(&user).await {
+    match find_factor_owner(&admin, &user).await {
         Ok(user) => change(&admin, &actor, &serial, TokenOperation::Assign(user)).await,
         Err(error) => change_error_response(&error.into()),
     }
@@ -259,10 +260,7 @@ pub(super) async fn unassign(
     Extension(actor): Extension<Actor>,
     Form(TokenChangeRequest { serial, .. }): Form<TokenChangeRequest>,
 ) -> Response {
-    let user = match admin
-        .change_token(&actor, &serial, TokenOperation::Unassign)
-        .await
-    {
+    let user = match change_token(&admin, &actor, &serial, TokenOperation::Unassign).await {
         Ok(Ok(user)) => user,
         failure => return change_response(&serial, failure),
     };

@@ -15,6 +15,7 @@ use super::access::Actor;
 use castor_api::doctor::{MisconfiguredDefinition, NodeUpstreams, UpstreamDiagnostics};
 use castor_api::upstream::{UpstreamList, UpstreamState, UpstreamTrial, UpstreamTrialResponse};
 use castor_audit::AuditAction;
+use castor_cluster::peer_query::PeerQueries;
 use castor_config::upstream::LocalAccountPolicy;
 use castor_services::{RegisteredService, dry_run};
 use castor_sso::sign_in::Sso;
@@ -32,89 +33,74 @@ struct TrialResultRequest {
     id: String,
 }
 
-impl Admin {
-    /// Enables the endpoints and peer queries for external IdPs. Call it after
-    /// [`Self::with_peer_queries`].
-    #[must_use]
-    pub fn with_upstreams(mut self, sso: &Arc<Sso>) -> Self {
-        if let Some(queries) = &self.peer_queries {
-            let local = Arc::clone(sso);
-            queries.register(STATES_TOPIC, move |_, (): ()| {
-                std::future::ready(local_upstreams(&local))
-            });
-            let upstreams = sso.upstreams.clone();
-            queries.register(TRIAL_TOPIC, move |_, id: String| {
-                std::future::ready(upstreams.take_trial(&id))
-            });
-        }
-        self.sso = Some(Arc::clone(sso));
-        self
-    }
+pub(super) fn serve_upstream_queries(queries: &PeerQueries, sso: &Arc<Sso>) {
+    let local = Arc::clone(sso);
+    queries.register(STATES_TOPIC, move |_, (): ()| {
+        std::future::ready(local_upstreams(&local))
+    });
+    let upstreams = sso.upstreams.clone();
+    queries.register(TRIAL_TOPIC, move |_, id: String| {
+        std::future::ready(upstreams.take_trial(&id))
+    });
+}
 
-    pub(super) fn upstream_routes() -> Router<Self> {
-        Router::new()
-            .route("/admin/v1/upstreams", get(list))
-            .route("/admin/v1/upstreams/trial", post(trial_result))
-    }
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/upstreams", get(list))
+        .route("/admin/v1/upstreams/trial", post(trial_result))
+}
 
-    /// Collects the data on external IdPs for `castor doctor`.
-    pub(super) async fn upstream_diagnostics(&self) -> UpstreamDiagnostics {
-        let Some(sso) = &self.sso else {
-            return UpstreamDiagnostics::default();
-        };
-        let mut diagnostics = UpstreamDiagnostics::default();
-        diagnostics
-            .nodes
-            .insert(self.handle.node().to_string(), local_upstreams(sso));
-        if let Some(queries) = &self.peer_queries {
-            let responses = queries
-                .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
-                .await
-                .into_iter();
-            let responses =
-                responses.filter_map(|(node, response)| Some((node.to_string(), response.ok()?)));
-            diagnostics.nodes.extend(responses);
-        }
-        let snapshot = self.services.snapshot();
-        diagnostics.definitions = snapshot
-            .iter()
-            .filter_map(|item| check_definition(sso, item))
-            .collect();
-        let unsearchable = self
-            .account_sources
-            .iter()
-            .filter(|source| !source.supports_lookup());
-        diagnostics.unsearchable = unsearchable
-            .map(|source| source.name().to_owned())
-            .collect();
-        let config = self.config.load();
-        let providers = config.authn.upstream.0.iter();
-        let providers = providers.filter(|item| item.account == LocalAccountPolicy::None);
-        diagnostics.without_accounts = providers.map(|item| item.name.clone()).collect();
-        diagnostics
+/// Collects the data on external IdPs for `castor doctor`.
+pub(super) async fn upstream_diagnostics(admin: &Admin) -> UpstreamDiagnostics {
+    let Some(sso) = &admin.sso else {
+        return UpstreamDiagnostics::default();
+    };
+    let mut diagnostics = UpstreamDiagnostics::default();
+    diagnostics
+        .nodes
+        .insert(admin.handle.node().to_string(), local_upstreams(sso));
+    if let Some(queries) = &admin.peer_queries {
+        let responses = queries
+            .query_all(STATES_TOPIC, &(), QUERY_TIMEOUT)
+            .await
+            .into_iter();
+        let responses =
+            responses.filter_map(|(node, response)| Some((node.to_string(), response.ok()?)));
+        diagnostics.nodes.extend(responses);
     }
+    let snapshot = admin.services.snapshot();
+    diagnostics.definitions = snapshot
+        .iter()
+        .filter_map(|item| check_definition(sso, item))
+        .collect();
+    let unsearchable = admin
+        .accounts
+        .sources
+        .iter()
+        .filter(|source| !source.supports_lookup());
+    diagnostics.unsearchable = unsearchable
+        .map(|source| source.name().to_owned())
+        .collect();
+    let config = admin.config.load();
+    let providers = config.authn.upstream.0.iter();
+    let providers = providers.filter(|item| item.account == LocalAccountPolicy::None);
+    diagnostics.without_accounts = providers.map(|item| item.name.clone()).collect();
+    diagnostics
+}
 
-    /// Returns whether an external IdP may give this name to a user without an account. No account
-    /// source knows such users.
-    pub(super) fn is_upstream_user(&self, name: &str) -> bool {
-        self.config
-            .load()
-            .authn
-            .upstream
-            .find_name_owner(name)
-            .is_some()
+/// Takes the result of a test login from whichever node has it. Each result is returned once.
+async fn take_trial(
+    sso: Option<&Sso>,
+    peer_queries: Option<&PeerQueries>,
+    id: String,
+) -> Option<UpstreamTrial> {
+    if let Some(trial) = sso?.upstreams.take_trial(&id) {
+        return Some(trial);
     }
-
-    /// Takes the result of a test login from whichever node has it. Each result is returned once.
-    async fn take_trial(&self, id: String) -> Option<UpstreamTrial> {
-        if let Some(trial) = self.sso.as_ref()?.upstreams.take_trial(&id) {
-            return Some(trial);
-        }
-        let queries = self.peer_queries.as_ref()?;
-        let responses = queries.query_all::<Option<UpstreamTrial>>(TRIAL_TOPIC, &id, QUERY_TIMEOUT);
-        let mut responses = responses.await.into_values();
-        responses.find_map(|response| response.ok().flatten())
-    }
+    let queries = peer_queries?;
+    let responses = queries.query_all::<Option<UpstreamTrial>>(TRIAL_TOPIC, &id, QUERY_TIMEOUT);
+    let mut responses = responses.await.into_values();
+    responses.find_map(|response| response.ok().flatten())
 }
 
 /// `GET /admin/v1/upstreams`
@@ -143,7 +129,7 @@ async fn trial_result(
     Extension(actor): Extension<Actor>,
     Json(TrialResultRequest { id }): Json<TrialResultRequest>,
 ) -> Response {
-    let trial = admin.take_trial(id).await;
+    let trial = take_trial(admin.sso.as_deref(), admin.peer_queries.as_ref(), id).await;
     if let Some(trial) = &trial {
         let user = trial.user.as_deref().unwrap_or("somebody");
         let resource = format!("{user}: in a trial of another provider");

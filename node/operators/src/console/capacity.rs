@@ -6,6 +6,7 @@ use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::capacity::evaluate_capacity;
 use castor_api::capacity::phrases::{self, AdvicePhrase, percent};
 use castor_api::capacity::{CapacityMetric, HistoryStatus, MetricPeak, NodePeaks};
 use castor_web::routing::get;
@@ -34,7 +35,7 @@ fn routes(console: &Console) -> Router<Console> {
 }
 
 async fn show(request: SignedInRequest) -> Response {
-    let advice = match request.site.admin.capacity().await {
+    let advice = match evaluate_capacity(&request.site.admin).await {
         Ok(advice) => advice,
         Err(error) => return request.admin_error_page(&error),
     };

@@ -6,6 +6,7 @@ use minijinja::{Value, context};
 
 use super::overview::bar_chart_path;
 use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::events::count_events;
 use castor_web::routing::get;
 
 pub(super) const PAGE: ConsolePage = ConsolePage {
@@ -31,7 +32,7 @@ fn routes(console: &Console) -> Router<Console> {
 }
 
 async fn show(request: SignedInRequest) -> Response {
-    let counts = match request.site.admin.count_events().await {
+    let counts = match count_events(&request.site.admin).await {
         Ok(counts) => counts,
         Err(error) => return request.admin_error_page(&error),
     };

@@ -6,7 +6,15 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
-use crate::admin::{HelpDeskError, MfaResetResult, SupportAgent, TokenOperation};
+use crate::admin::SupportAgent;
+use crate::admin::factors::{
+    MfaResetResult, account_url, all_factors, check_record_owner, check_reset_target,
+    reset_factors, user_factors,
+};
+use crate::admin::help_desk::{
+    HelpDeskError, find_factor_owner, issue_day_bypass, revoke_day_bypass,
+};
+use crate::admin::tokens::{TokenOperation, change_token};
 use castor_api::factors::MfaUserError;
 use castor_cluster::documents::DocumentChangeError;
 use castor_services::factors::Factor;
@@ -69,9 +77,8 @@ async fn list(request: SignedInRequest) -> Response {
     let user = request.query_param("user").unwrap_or_default().to_owned();
     let (admin, actor) = (&request.site.admin, request.actor());
     let found = match user.as_str() {
-        "" => admin.all_factors(&actor).await,
-        user => admin
-            .user_factors(&actor, user)
+        "" => all_factors(admin, &actor).await,
+        user => user_factors(admin, &actor, user)
             .await
             .map(|entry| (vec![entry], 0)),
     };
@@ -80,7 +87,7 @@ async fn list(request: SignedInRequest) -> Response {
         Err(error) => return request.admin_error_page(&error),
     };
     let doubt = match records.as_slice() {
-        [record] if !user.is_empty() => admin.check_record_owner(record).await,
+        [record] if !user.is_empty() => check_record_owner(&admin.accounts, record).await,
         _ => None,
     };
     let is_nobody = doubt == Some(MfaUserError::NoSuchUser);
@@ -203,7 +210,7 @@ impl SignedInRequest {
 
     /// Returns the absolute URL of the account page, for the help desk to pass on.
     fn account_url(&self) -> String {
-        let public = self.site.admin.account_url();
+        let public = account_url(&self.site.admin.config);
         public.unwrap_or_else(|| {
             let host = client_ip::host(&self.head.headers).unwrap_or_default();
             let scheme = if self.client.https { "https" } else { "http" };
@@ -224,12 +231,12 @@ async fn reset(request: SignedInRequest) -> Response {
     let expected_version = request.form.single("seen").ok().flatten();
     let admin = &request.site.admin;
     if matches!(
-        admin.check_reset_target(user.as_str()).await,
+        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await,
         Some(MfaUserError::NoSuchUser)
     ) {
         return request.flash_error(&return_path, "factors_nobody", &[]);
     }
-    match admin.reset_factors(&request.support_agent(), user, expected_version).await {
+    match reset_factors(admin, &request.support_agent(), user, expected_version).await {
         Ok(MfaResetResult::Conflict) => request.flash_error(&return_path, "factors_changed", &name(user.as_str())),
         Ok(MfaResetResult::AwaitingApproval(_)) => request.flash_success(&return_path, "factors_waits", &name(user.as_str())),
         Ok(MfaResetResult::Done {
@@ -254,10 +261,7 @@ async fn day_bypass(request: SignedInRequest) -> Response {
     };
     let (admin, name) = (&request.site.admin, [("name", user.to_string())]);
     if request.form.has("end") {
-        return match admin
-            .revoke_day_bypass(&request.support_agent(), user)
-            .await
-        {
+        return match revoke_day_bypass(admin, &request.support_agent(), user).await {
             Ok(ended) if ended.sessions_left => {
                 request.flash_error(&return_path, "factors_pass_partly", &name)
             }
@@ -265,7 +269,7 @@ async fn day_bypass(request: SignedInRequest) -> Response {
             Err(error) => request.help_desk_error(&return_path, &error),
         };
     }
-    match admin.issue_day_bypass(&request.support_agent(), user).await {
+    match issue_day_bypass(admin, &request.support_agent(), user).await {
         Ok(BypassCodeOutcome::Issued {
             code,
             until,
@@ -293,7 +297,7 @@ async fn assign_token(request: SignedInRequest) -> Response {
     };
     let admin = &request.site.admin;
     if matches!(
-        admin.check_reset_target(user.as_str()).await,
+        check_reset_target(admin.factors.as_ref(), &admin.accounts, user.as_str()).await,
         Some(MfaUserError::NoSuchUser)
     ) {
         return request.flash_error(&return_path, "factors_nobody", &[]);
@@ -304,12 +308,12 @@ async fn assign_token(request: SignedInRequest) -> Response {
         .ok()
         .flatten()
         .unwrap_or_default();
-    let owner = match admin.find_factor_owner(user).await {
+    let owner = match find_factor_owner(admin, user).await {
         Ok(owner) => owner,
         Err(error) => return request.help_desk_error(&return_path, &error),
     };
     let (actor, operation) = (request.actor(), TokenOperation::Assign(owner));
-    let reason = match admin.change_token(&actor, serial, operation).await {
+    let reason = match change_token(admin, &actor, serial, operation).await {
         Ok(Ok(holder)) => {
             return request.flash_success(
                 &return_path,

@@ -7,7 +7,9 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
-use crate::admin::{SessionActivity, ThrottleQuery};
+use crate::admin::SessionActivity;
+use crate::admin::doctor::cluster_diagnostics;
+use crate::admin::throttles::{ThrottleQuery, find_throttles};
 use castor_api::doctor::{self, CheckOutcome, ClusterDiagnostics};
 use castor_api::status::{LinkStatus, MemberStatus, NodeStatus, node_sort_key};
 use castor_web::routing::get;
@@ -37,7 +39,7 @@ fn routes(console: &Console) -> Router<Console> {
 
 async fn show(request: SignedInRequest) -> Response {
     let admin = &request.site.admin;
-    let collected = match admin.diagnostics().await {
+    let collected = match cluster_diagnostics(admin).await {
         Ok(collected) => collected,
         Err(error) => return request.admin_error_page(&error),
     };
@@ -51,11 +53,11 @@ async fn show(request: SignedInRequest) -> Response {
             ..ClusterDiagnostics::default()
         },
     };
-    let activity = match admin.activity().await {
+    let activity = match admin.sessions.activity().await {
         Ok(activity) => activity,
         Err(error) => return request.admin_error_page(&error),
     };
-    let throttled = admin.find_throttles(&ThrottleQuery::default()).await;
+    let throttled = find_throttles(admin, &ThrottleQuery::default()).await;
     request.render(
         "overview.html",
         context! {

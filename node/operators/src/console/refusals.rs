@@ -7,6 +7,7 @@ use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
 use crate::admin::SupportAgent;
+use crate::admin::refusals::visible_refusals;
 use castor_api::refusals::{RefusalQuery, RefusalRecord};
 use castor_web::routing::get;
 
@@ -61,7 +62,7 @@ async fn list(request: SignedInRequest) -> Response {
         actor: request.actor(),
         is_help_desk: !request.role.can_view_all,
     };
-    let results = match request.site.admin.visible_refusals(&agent, &query).await {
+    let results = match visible_refusals(&request.site.admin, &agent, &query).await {
         Ok(results) => results,
         Err(error) => return request.admin_error_page(&error),
     };

@@ -5,6 +5,7 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest};
+use crate::admin::lookup::{audit_session_search, resolve_and_end_sessions};
 use crate::admin::{
     MAX_SESSION_LIMIT, SessionFilter, SessionSelection, StoredSession, ticket_handle,
 };
@@ -97,13 +98,14 @@ async fn list(request: SignedInRequest) -> Response {
         .clamp(1, MAX_SESSION_LIMIT / PAGE_SIZE);
     let filter = search.to_filter(page * PAGE_SIZE);
     let admin = &request.site.admin;
-    let filter = match admin.resolve_filter(filter).await {
+    let filter = match admin.accounts.resolve_filter(filter).await {
         Ok(filter) => filter,
         Err(error) => return request.admin_error_page(&error),
     };
-    admin.audit_session_search(&request.actor(), &filter).await;
+    audit_session_search(&admin.accounts, &admin.audit, &request.actor(), &filter).await;
     let found = match admin
-        .find_sessions(&filter, SessionSelection::LastUsed)
+        .sessions
+        .find(&filter, SessionSelection::LastUsed)
         .await
     {
         Ok(found) => found,
@@ -185,11 +187,7 @@ async fn end(request: SignedInRequest) -> Response {
     if filter.is_empty() {
         return request.flash_success(&return_path, "sessions_none", &[]);
     }
-    let ended = match request
-        .site
-        .admin
-        .resolve_and_end_sessions(&request.actor(), filter)
-        .await
+    let ended = match resolve_and_end_sessions(&request.site.admin, &request.actor(), filter).await
     {
         Ok((ended, _)) => ended,
         Err(error) => return request.admin_error_page(&error),

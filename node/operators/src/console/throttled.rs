@@ -5,7 +5,9 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::{Console, ConsolePage, SignedInRequest, USER_PATH};
-use crate::admin::ThrottleQuery;
+use crate::admin::throttles::{
+    ThrottleQuery, audit_throttle_search, clear_throttles, find_throttles,
+};
 use castor_authn::throttle::{ThrottleCounter, ThrottleScope};
 use castor_web::form;
 use castor_web::routing::{get, post};
@@ -51,8 +53,8 @@ async fn list(request: SignedInRequest) -> Response {
         ..ThrottleQuery::default()
     };
     let admin = &request.site.admin;
-    admin.audit_throttle_search(&request.actor(), &query).await;
-    let counters = match admin.find_throttles(&query).await {
+    audit_throttle_search(&admin.accounts, &admin.audit, &request.actor(), &query).await;
+    let counters = match find_throttles(admin, &query).await {
         Ok(counters) => counters,
         Err(error) => return request.admin_error_page(&error),
     };
@@ -100,7 +102,7 @@ async fn clear(request: SignedInRequest) -> Response {
         _ => PATH.to_owned(),
     };
     let actor = request.actor();
-    match request.site.admin.clear_throttles(&actor, &query).await {
+    match clear_throttles(&request.site.admin, &actor, &query).await {
         Ok(0) => request.flash_success(&return_path, "throttled_none", &[]),
         Ok(_) => request.flash_success(&return_path, "throttled_freed", &[]),
         Err(error) => request.admin_error_page(&error),

@@ -14,7 +14,11 @@ use minijinja::{Value, context};
 use super::{
     Console, ConsolePage, SignedInRequest, USER_PATH, factors, refusals, sessions, throttled,
 };
-use crate::admin::{SessionFilter, SessionSelection, SupportAgent, ThrottleQuery};
+use crate::admin::factors::user_factors;
+use crate::admin::lookup::audit_session_search;
+use crate::admin::refusals::{help_desk_may_see, visible_refusals};
+use crate::admin::throttles::{ThrottleQuery, audit_throttle_search, find_throttles};
+use crate::admin::{SessionFilter, SessionSelection, SupportAgent};
 use castor_api::factors::MfaUserError;
 use castor_api::refusals::{RefusalList, RefusalQuery};
 use castor_authn::{AccountCheck, AuthnRejection};
@@ -53,7 +57,7 @@ async fn show(request: SignedInRequest) -> Response {
         limit: Some(MAX_ROWS),
         ..SessionFilter::default()
     };
-    let filter = match admin.resolve_filter(filter).await {
+    let filter = match admin.accounts.resolve_filter(filter).await {
         Ok(filter) => filter,
         Err(error) => return request.admin_error_page(&error),
     };
@@ -61,7 +65,7 @@ async fn show(request: SignedInRequest) -> Response {
     let may_see = if request.role.can_view_all {
         Some(true)
     } else {
-        admin.help_desk_may_see(user).await
+        help_desk_may_see(admin, user).await
     };
     if may_see != Some(true) {
         let hidden = may_see.map_or("user_unclear", |_| "user_operator");
@@ -87,7 +91,7 @@ async fn show(request: SignedInRequest) -> Response {
         account_status_key(&request, user),
         list_refusals(&request, &names),
         list_throttled(&request, &names),
-        admin.user_factors(&actor, user),
+        user_factors(admin, &actor, user),
         list_sessions(&request, &filter),
     );
     let factors = factors.ok().map(|record| {
@@ -109,7 +113,13 @@ async fn account_status_key(request: &SignedInRequest, user: &str) -> &'static s
         },
         AccountCheck::Unavailable => "user_silent",
         AccountCheck::Denied(AuthnRejection::UnknownUser) => {
-            match request.site.admin.classify_unenrolled_user(user).await {
+            match request
+                .site
+                .admin
+                .accounts
+                .classify_unenrolled_user(user)
+                .await
+            {
                 MfaUserError::NoSuchUser => "factors_nobody",
                 MfaUserError::Unverifiable | MfaUserError::NoFactor => "user_elsewhere",
             }
@@ -144,7 +154,7 @@ async fn list_refusals(request: &SignedInRequest, names: &[&str]) -> Option<Valu
             limit: Some(MAX_ROWS),
             ..RefusalQuery::default()
         };
-        let results = request.site.admin.visible_refusals(&agent, &query).await;
+        let results = visible_refusals(&request.site.admin, &agent, &query).await;
         let results = results.ok()??;
         merged.refusals.extend(results.refusals);
         merged.silent_nodes.extend(results.silent_nodes);
@@ -170,8 +180,8 @@ async fn list_throttled(request: &SignedInRequest, names: &[&str]) -> Option<Val
             all: true,
             ..ThrottleQuery::default()
         };
-        admin.audit_throttle_search(&request.actor(), &query).await;
-        counters.extend(admin.find_throttles(&query).await.ok()?);
+        audit_throttle_search(&admin.accounts, &admin.audit, &request.actor(), &query).await;
+        counters.extend(find_throttles(admin, &query).await.ok()?);
     }
     // Active throttles come first, so that they are not truncated.
     counters.sort_by_key(|counter| counter.blocked_until.is_none());
@@ -183,9 +193,10 @@ async fn list_throttled(request: &SignedInRequest, names: &[&str]) -> Option<Val
 
 async fn list_sessions(request: &SignedInRequest, filter: &SessionFilter) -> Option<Value> {
     let admin = &request.site.admin;
-    admin.audit_session_search(&request.actor(), filter).await;
+    audit_session_search(&admin.accounts, &admin.audit, &request.actor(), filter).await;
     let found = admin
-        .find_sessions(filter, SessionSelection::LastUsed)
+        .sessions
+        .find(filter, SessionSelection::LastUsed)
         .await
         .ok()?;
     let rows = found.sessions.iter();

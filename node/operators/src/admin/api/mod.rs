@@ -14,25 +14,14 @@ use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::Actor;
+use super::doctor::cluster_notices;
 use super::{Admin, AdminError, Doctor};
 use castor_api::ErrorResponse;
 use castor_api::lifecycle::{NodeStateResponse, ShutdownResponse, UpgradeResponse};
 use castor_api::members::{MemberList, MemberRemoved};
 use castor_api::status::{MemberStatus, NodeStatus};
-use castor_audit::{AuditAction, AuditEvent};
+use castor_audit::AuditAction;
 use castor_ops::replica;
-
-impl Admin {
-    pub fn audit_action(&self, actor: &Actor, action: AuditAction, resource: String) {
-        self.audit.record(&AuditEvent {
-            action,
-            who: Some(actor.name.clone()),
-            what: resource,
-            client: actor.client,
-            request: None,
-        });
-    }
-}
 
 /// Builds a JSON error response.
 pub(crate) fn error_response(code: StatusCode, message: impl Into<String>) -> Response {
@@ -73,7 +62,10 @@ pub(super) async fn status(State(admin): State<Admin>) -> Json<NodeStatus> {
         }
     }
     Json(NodeStatus {
-        differences: Some(admin.notices()),
+        differences: Some(cluster_notices(
+            admin.cluster_documents(),
+            admin.doctor.as_ref(),
+        )),
         ..status
     })
 }

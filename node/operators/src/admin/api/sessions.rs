@@ -9,7 +9,7 @@ use http::StatusCode;
 use super::error_response;
 use crate::admin::Admin;
 use crate::admin::access::Actor;
-use crate::admin::lookup::ticket_handle;
+use crate::admin::lookup::{audit_session_search, resolve_and_end_sessions, ticket_handle};
 use crate::admin::sessions::{SessionFilter, SessionSelection, StoredSession, TerminationResult};
 use castor_api::sessions::{SessionInfo, SessionList, SessionsEnded, VisitedServiceInfo};
 use castor_audit::AuditAction;
@@ -21,13 +21,14 @@ pub(in crate::admin) async fn list(
     Extension(actor): Extension<Actor>,
     Query(filter): Query<SessionFilter>,
 ) -> Response {
-    let filter = match admin.resolve_filter(filter).await {
+    let filter = match admin.accounts.resolve_filter(filter).await {
         Ok(filter) => filter,
         Err(error) => return error.to_response(),
     };
-    admin.audit_session_search(&actor, &filter).await;
+    audit_session_search(&admin.accounts, &admin.audit, &actor, &filter).await;
     match admin
-        .find_sessions(&filter, SessionSelection::LastUsed)
+        .sessions
+        .find(&filter, SessionSelection::LastUsed)
         .await
     {
         Ok(found) => {
@@ -54,7 +55,7 @@ pub(in crate::admin) async fn show(
         ..SessionFilter::default()
     };
     admin.audit_action(&actor, AuditAction::SessionsListed, filter.describe());
-    match admin.find_sessions(&filter, SessionSelection::Any).await {
+    match admin.sessions.find(&filter, SessionSelection::Any).await {
         Ok(found) => match found.sessions.first() {
             Some(session) => Json(session_details(session, &admin.handle)).into_response(),
             None => error_response(StatusCode::NOT_FOUND, "no session has this handle"),
@@ -74,11 +75,11 @@ pub(in crate::admin) async fn end(
             "specify which sessions to end: handle, user, service, address or older_than",
         );
     }
-    match admin.resolve_and_end_sessions(&actor, filter).await {
+    match resolve_and_end_sessions(&admin, &actor, filter).await {
         Ok((ended, filter)) => {
             let user = filter.user.as_ref().filter(|_| ended.sessions.is_empty());
             let user_exists = match user {
-                Some(user) => Some(admin.user_exists(user).await),
+                Some(user) => Some(admin.accounts.user_exists(user).await),
                 None => None,
             };
             termination_response(&ended, user_exists)

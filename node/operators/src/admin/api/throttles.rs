@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use super::error_response;
 use crate::admin::Admin;
 use crate::admin::access::Actor;
-use crate::admin::throttles::ThrottleQuery;
+use crate::admin::throttles::{
+    ThrottleQuery, audit_throttle_search, clear_throttles, find_throttles,
+};
 use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 use castor_authn::throttle::ThrottleCounter;
 use castor_util::clock;
@@ -43,8 +45,8 @@ pub(in crate::admin) async fn list(
     Extension(actor): Extension<Actor>,
     Query(filter): Query<ThrottleQuery>,
 ) -> Response {
-    admin.audit_throttle_search(&actor, &filter).await;
-    match admin.find_throttles(&filter).await {
+    audit_throttle_search(&admin.accounts, &admin.audit, &actor, &filter).await;
+    match find_throttles(&admin, &filter).await {
         Ok(counters) => {
             let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
             Json(ThrottleList {
@@ -74,7 +76,7 @@ pub(in crate::admin) async fn clear(
 }
 
 async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) -> Response {
-    match admin.clear_throttles(actor, filter).await {
+    match clear_throttles(admin, actor, filter).await {
         Ok(cleared) => Json(ThrottlesCleared { cleared }).into_response(),
         Err(error) => error.to_response(),
     }
@@ -87,8 +89,8 @@ pub(in crate::admin) async fn submissions(
     Extension(actor): Extension<Actor>,
 ) -> Response {
     let filter = ThrottleQuery::default();
-    admin.audit_throttle_search(&actor, &filter).await;
-    match admin.find_throttles(&filter).await {
+    audit_throttle_search(&admin.accounts, &admin.audit, &actor, &filter).await;
+    match find_throttles(&admin, &filter).await {
         Ok(counters) => {
             let rows = counters.iter().take(MAX_LIMIT).map(to_submission);
             Json(rows.collect::<Vec<Value>>()).into_response()

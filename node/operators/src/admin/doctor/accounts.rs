@@ -46,7 +46,8 @@ pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<S
         ..SessionFilter::default()
     };
     if let Ok(found) = admin
-        .find_sessions(&recent, SessionSelection::LastUsed)
+        .sessions
+        .find(&recent, SessionSelection::LastUsed)
         .await
     {
         names.extend(found.sessions.into_iter().map(|item| {

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DifferenceKind, MissingSetting, NodeDifference, NodeInfo, NodeReport};
+use castor_api::doctor::{DifferenceKind, MissingSetting, NodeDifference, NodeInfo, NodeReport};
 use castor_config::schema::ResolvedSetting;
 use castor_config::{self as config, ConfigSources, LiveConfig};
 use castor_services::file::list_definitions;

@@ -1,25 +1,25 @@
 //! Collects diagnostics about Duo.
 
 use crate::admin::Admin;
+use castor_config::LiveConfig;
+use castor_services::ServiceRegistry;
 use castor_services::factors::Factor;
 
-impl Admin {
-    /// Returns the services that accept only Duo, but name a Duo id that is not configured.
-    pub(super) fn services_missing_duo(&self) -> Vec<String> {
-        let (config, snapshot) = (self.config.load(), self.services.snapshot());
-        let blocked = snapshot.iter().filter(|service| {
-            service.factors.factors == [Factor::Duo]
-                && !service.factors.duo.is_configured(&config.factors.duo)
-        });
-        blocked.map(|service| service.name.clone()).collect()
-    }
+/// Returns the services that accept only Duo, but name a Duo id that is not configured.
+pub(super) fn services_missing_duo(config: &LiveConfig, services: &ServiceRegistry) -> Vec<String> {
+    let (config, snapshot) = (config.load(), services.snapshot());
+    let blocked = snapshot.iter().filter(|service| {
+        service.factors.factors == [Factor::Duo]
+            && !service.factors.duo.is_configured(&config.factors.duo)
+    });
+    blocked.map(|service| service.name.clone()).collect()
+}
 
-    /// Runs the Duo health check and returns its error. Returns `None` if Duo is not configured.
-    pub(super) async fn duo_failure(&self) -> Option<String> {
-        let config = self.config.load_full();
-        let outbound = &self.federation.as_ref()?.outbound;
-        let client = self.factors.as_ref()?.duo(&config, outbound)?;
-        let failure = client.health_check().await.err();
-        failure.map(|error| error.to_string())
-    }
+/// Runs the Duo health check and returns its error. Returns `None` if Duo is not configured.
+pub(super) async fn duo_failure(admin: &Admin) -> Option<String> {
+    let config = admin.config.load_full();
+    let outbound = &admin.federation.as_ref()?.outbound;
+    let client = admin.factors.as_ref()?.duo(&config, outbound)?;
+    let failure = client.health_check().await.err();
+    failure.map(|error| error.to_string())
 }

@@ -28,9 +28,12 @@ use rustix::process::Resource;
 use serde::Deserialize;
 
 use super::api::error_response;
-use super::sessions::{SessionFilter, SessionSelection};
+use super::federation::is_in_federation;
+use super::oidc::{oidc_clients, oidc_provider};
+use super::sessions::{SessionFilter, SessionManager, SessionSelection};
+use super::upstreams::upstream_diagnostics;
 use super::{Admin, AdminError};
-use castor_cluster::documents::SECOND_FACTOR;
+use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_cluster::peer_query::PeerQueries;
 use castor_config::types::AccessProtocol;
 use castor_config::{Config, LiveConfig};
@@ -48,7 +51,7 @@ use consistency::{DetailedDigests, SharedConfig, compare_node_infos};
 
 use castor_api::doctor::{
     CertificateFile, ClusterDiagnostics, DiagnosticSettings, DifferenceKind, LoginAddressStats,
-    MissingSetting, NodeDifference, NodeInfo, NodeReport, PrimaryRouting, ProbeResponse,
+    NodeInfo, NodeReport, PrimaryRouting, ProbeResponse,
 };
 
 const GOSSIP_NAMESPACE: &str = "about";
@@ -456,7 +459,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
     // This is separate because the console loads the other diagnostics on each refresh, and must
     // not search the directories.
     let name_conflicts = accounts::find_name_conflicts(&admin).await;
-    match admin.diagnostics().await {
+    match cluster_diagnostics(&admin).await {
         Ok(Some(diagnostics)) => Json(ClusterDiagnostics {
             name_conflicts,
             ..diagnostics
@@ -467,92 +470,90 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
     }
 }
 
-impl Admin {
-    /// Returns the nodes whose documents have differed from this node's for several seconds.
-    fn lagging_nodes(&self) -> Vec<String> {
-        let documents = self.documents.iter();
-        let nodes = documents.flat_map(castor_cluster::documents::Documents::diverged_peers);
-        nodes.map(|node| node.to_string()).collect()
-    }
-
-    /// Returns whether any user has enrolled a second factor.
-    fn has_factors(&self) -> bool {
-        let documents = self.documents.as_ref();
-        documents.is_some_and(|documents| {
-            let versions = documents.versions().read();
-            versions.by_kind(SECOND_FACTOR).next().is_some()
-        })
-    }
-
-    /// Returns one line for each difference between the nodes.
-    pub(super) fn notices(&self) -> Vec<String> {
-        let lagging = self.lagging_nodes().into_iter().map(|node| {
-            format!(
-                "{node} has different stored definitions or settings, for longer than replication \
-                 should take; see its log"
-            )
-        });
-        let doctor = self.doctor.iter();
-        lagging.chain(doctor.flat_map(Doctor::notices)).collect()
-    }
-
-    /// Collects the cluster diagnostics. Returns `None` if the node was started without a doctor.
-    pub(crate) async fn diagnostics(&self) -> Result<Option<ClusterDiagnostics>, AdminError> {
-        let Some(doctor) = self.doctor.clone() else {
-            return Ok(None);
-        };
-        let needs_voters = self.has_factors() || doctor.is_mfa_required();
-        let (responses, upstreams, (), duo_failure) = tokio::join!(
-            doctor.query_peers(),
-            self.upstream_diagnostics(),
-            doctor.wait_for_key_rings(),
-            self.duo_failure()
-        );
-        let voting_delays = responses
-            .iter()
-            .map(|(node, digests)| (node.clone(), digests.voting_delay_secs));
-        let local = (
-            doctor.handle.node().to_string(),
-            doctor.voting_delay_secs().await,
-        );
-        let voting_delays = voting_delays
-            .chain([local])
-            .filter(|(_, seconds)| *seconds > 0)
-            .collect();
-        let diagnostics =
-            tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await;
-        let diagnostics = diagnostics.map_err(|error| AdminError::Internal(error.to_string()))?;
-
-        Ok(Some(ClusterDiagnostics {
-            voting_delays,
-            voters: needs_voters.then(|| self.list_voters()),
-            status: self.health.status().await,
-            sign_ins: login_address_stats(self).await,
-            lagging_nodes: self.lagging_nodes(),
-            oidc_clients: self.oidc_clients().len(),
-            oidc_provider: self.oidc_provider(),
-            in_federation: self.is_in_federation(),
-            without_duo: self.services_missing_duo(),
-            unchecked_directories: accounts::unchecked_directories(&self.config.load()),
-            clients_with_names: accounts::clients_with_names(&self.services),
-            ignored_proxy_variable: accounts::ignored_proxy_variable(&self.config.load()),
-            unchecked_providers: accounts::unchecked_providers(&self.config.load()),
-            duo_failure,
-            upstreams,
-            ..diagnostics
-        }))
-    }
+/// Returns the nodes whose documents have differed from this node's for several seconds.
+fn lagging_nodes(documents: Option<&Documents>) -> Vec<String> {
+    let nodes = documents.into_iter().flat_map(Documents::diverged_peers);
+    nodes.map(|node| node.to_string()).collect()
 }
 
-async fn login_address_stats(admin: &Admin) -> Option<LoginAddressStats> {
+/// Returns whether any user has enrolled a second factor.
+fn has_factors(documents: Option<&Documents>) -> bool {
+    documents.is_some_and(|documents| {
+        let versions = documents.versions().read();
+        versions.by_kind(SECOND_FACTOR).next().is_some()
+    })
+}
+
+/// Returns one line for each difference between the nodes.
+pub(super) fn cluster_notices(
+    documents: Option<&Documents>,
+    doctor: Option<&Doctor>,
+) -> Vec<String> {
+    let lagging = lagging_nodes(documents).into_iter().map(|node| {
+        format!(
+            "{node} has different stored definitions or settings, for longer than replication \
+             should take; see its log"
+        )
+    });
+    let doctor = doctor.into_iter();
+    lagging.chain(doctor.flat_map(Doctor::notices)).collect()
+}
+
+/// Collects the cluster diagnostics. Returns `None` if the node was started without a doctor.
+pub(crate) async fn cluster_diagnostics(
+    admin: &Admin,
+) -> Result<Option<ClusterDiagnostics>, AdminError> {
+    let Some(doctor) = admin.doctor.clone() else {
+        return Ok(None);
+    };
+    let needs_voters = has_factors(admin.cluster_documents()) || doctor.is_mfa_required();
+    let (responses, upstreams, (), duo_failure) = tokio::join!(
+        doctor.query_peers(),
+        upstream_diagnostics(admin),
+        doctor.wait_for_key_rings(),
+        duo::duo_failure(admin)
+    );
+    let voting_delays = responses
+        .iter()
+        .map(|(node, digests)| (node.clone(), digests.voting_delay_secs));
+    let local = (
+        doctor.handle.node().to_string(),
+        doctor.voting_delay_secs().await,
+    );
+    let voting_delays = voting_delays
+        .chain([local])
+        .filter(|(_, seconds)| *seconds > 0)
+        .collect();
+    let diagnostics =
+        tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await;
+    let diagnostics = diagnostics.map_err(|error| AdminError::Internal(error.to_string()))?;
+
+    Ok(Some(ClusterDiagnostics {
+        voting_delays,
+        voters: needs_voters.then(|| admin.list_voters()),
+        status: admin.health.status().await,
+        sign_ins: login_address_stats(&admin.sessions).await,
+        lagging_nodes: lagging_nodes(admin.cluster_documents()),
+        oidc_clients: oidc_clients(&admin.services).len(),
+        oidc_provider: oidc_provider(admin.cluster_documents(), &admin.config),
+        in_federation: is_in_federation(&admin.config),
+        without_duo: duo::services_missing_duo(&admin.config, &admin.services),
+        unchecked_directories: accounts::unchecked_directories(&admin.config.load()),
+        clients_with_names: accounts::clients_with_names(&admin.services),
+        ignored_proxy_variable: accounts::ignored_proxy_variable(&admin.config.load()),
+        unchecked_providers: accounts::unchecked_providers(&admin.config.load()),
+        duo_failure,
+        upstreams,
+        ..diagnostics
+    }))
+}
+
+async fn login_address_stats(sessions: &SessionManager) -> Option<LoginAddressStats> {
     let sample = SessionFilter {
         limit: Some(MAX_SAMPLED_SESSIONS),
         ..SessionFilter::default()
     };
-    let found = admin
-        .find_sessions(&sample, SessionSelection::Any)
-        .await
-        .ok()?;
+    let found = sessions.find(&sample, SessionSelection::Any).await.ok()?;
     let mut addresses: BTreeMap<&str, usize> = BTreeMap::new();
     for session in &found.sessions {
         *addresses.entry(&session.tgt.client_address).or_default() += 1;

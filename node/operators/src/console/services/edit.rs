@@ -21,6 +21,7 @@ use super::fields::{FormError, ServiceFields};
 use super::oidc;
 use super::saml;
 use super::trial::{self, TrialForm};
+use crate::admin::documents::apply_changes;
 use crate::console::SignedInRequest;
 use castor_api::saml::ServiceProviderInfo;
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, SavedChanges};
@@ -401,8 +402,9 @@ impl SignedInRequest {
             return Err(DocumentChangeError::NotReady);
         };
         // Use a separate task, so that the change is audited even if the browser disconnects.
-        let job =
-            tokio::spawn(async move { admin.apply_changes(&documents, &actor, changes).await });
+        let job = tokio::spawn(async move {
+            apply_changes(&admin.services, &admin.audit, &documents, &actor, changes).await
+        });
         let saved = job.await;
         saved.map_err(|error| DocumentChangeError::Rejected(error.to_string()))?
     }

@@ -14,6 +14,8 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::fields::{FormError, ServiceFields, field_or, json_text};
+use crate::admin::claims::find_missing_claims;
+use crate::admin::oidc::{create_first_oidc_key, oidc_provider};
 use crate::console::SignedInRequest;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -94,12 +96,7 @@ impl OidcFields {
 
 /// `POST /console/applications/oidc-key`: creates the first signing key.
 pub(super) async fn create_key(request: SignedInRequest) -> Response {
-    match request
-        .site
-        .admin
-        .create_first_oidc_key(&request.actor())
-        .await
-    {
+    match create_first_oidc_key(&request.site.admin, &request.actor()).await {
         Ok(()) => request.flash_success(super::PATH, "oidc_key_created", &[]),
         Err(_) => request.flash_error(super::PATH, "oidc_key_not_created", &[]),
     }
@@ -113,7 +110,7 @@ pub(super) async fn missing_claims(
     if fields.oidc.is_none() || fields.release != "chosen" {
         return None;
     }
-    let lookup = request.site.admin.missing_claims(fields.attributes.clone());
+    let lookup = find_missing_claims(&request.site.admin, fields.attributes.clone());
     let missing = lookup.await.ok()?.missing;
     (!missing.is_empty()).then(|| FormError {
         detail: missing.join(", "),
@@ -127,7 +124,10 @@ pub(super) fn page_context(
     service: Option<&RegisteredService>,
     is_new: bool,
 ) -> Value {
-    let provider = request.site.admin.oidc_provider();
+    let provider = oidc_provider(
+        request.site.admin.cluster_documents(),
+        &request.site.admin.config,
+    );
     let client = service
         .and_then(connect::describe_client)
         .map(|client| OidcClient {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minijinja::{Value, context};
 
+use crate::admin::saml::preview_saml_response;
 use crate::console::SignedInRequest;
 use castor_api::decisions::ReleaseDecision;
 use castor_audit::AuditAction;
@@ -106,7 +107,12 @@ impl TrialForm {
             let job = tokio::task::spawn_blocking(move || {
                 let account = user.as_ref().and_then(|user| user.account.as_ref());
                 let preview = account.and_then(|(account, _)| {
-                    admin.preview_saml_response(&snapshot, &entity_id, account)
+                    preview_saml_response(
+                        admin.saml_preview.as_ref(),
+                        &snapshot,
+                        &entity_id,
+                        account,
+                    )
                 });
                 let mut result = dry_run::for_sp(
                     &snapshot,
