@@ -23,6 +23,7 @@ pub(crate) mod factors;
 mod federation;
 mod fill;
 pub(crate) mod help_desk;
+mod key_rotation;
 mod keys;
 pub(crate) mod lookup;
 mod mail;
@@ -85,6 +86,8 @@ pub use capacity::run_capacity_updates;
 pub use doctor::Doctor;
 pub use lookup::ticket_handle;
 pub use saml::{SamlPreviewFn, SamlReportFn};
+
+const NO_DOCUMENTS: &str = "this node keeps no documents";
 
 /// The shared state of the admin API, the actuator and the console.
 #[derive(Clone)]
@@ -325,7 +328,7 @@ impl Admin {
 
     /// Returns the document store, or the response of a node that has none.
     fn documents(&self) -> Result<&Documents, Box<Response>> {
-        let missing = || error_response(StatusCode::NOT_FOUND, "this node keeps no documents");
+        let missing = || error_response(StatusCode::NOT_FOUND, NO_DOCUMENTS);
         self.documents.as_ref().ok_or_else(|| Box::new(missing()))
     }
 

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse, Response};
 use castor_api::oidc::{NewOidcKey, OidcClient, OidcKey, OidcKeyRequest, OidcKeys, OidcProvider};
-use castor_documents::DocumentVersion;
+use castor_documents::DocumentId;
 use castor_oidc::jwk;
 use castor_signing::{KeyKind, PrivateKey};
 use http::StatusCode;
@@ -14,12 +14,12 @@ use serde::Deserialize;
 use super::Admin;
 use super::access::Actor;
 use super::api::error_response;
+use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
 use super::provider::oidc_endpoints;
-use super::saml::save_signing_keys;
 use castor_audit::AuditAction;
 use castor_cluster::documents::oidc_key::StoredOidcKey;
 use castor_cluster::documents::saml_key::SamlKeyState;
-use castor_cluster::documents::{Documents, OIDC_KEY, Precondition};
+use castor_cluster::documents::{Documents, OIDC_KEY};
 use castor_config::LiveConfig;
 use castor_services::{ServiceRegistry, connect};
 
@@ -27,17 +27,50 @@ const MAX_LISTED_CLIENTS: usize = 20;
 /// Generous, because imported keys keep their ids.
 const MAX_KID_BYTES: usize = 128;
 
-/// Returns the keys that this node can decrypt.
-fn load_keys(documents: &Documents) -> Vec<(StoredOidcKey, PrivateKey)> {
-    let stored = documents.versions().read();
-    let versions: Vec<DocumentVersion> = stored.by_kind(OIDC_KEY).cloned().collect();
-    drop(stored);
-    let plaintexts = versions
-        .iter()
-        .filter_map(|version| documents.plaintext(version).ok()?);
-    plaintexts
-        .filter_map(|text| StoredOidcKey::parse(&text).ok())
-        .collect()
+struct OidcSigningKey {
+    kind: KeyKind,
+    stored: StoredOidcKey,
+}
+
+impl OidcSigningKey {
+    fn new(kid: String, kind: KeyKind, private_key: String) -> Self {
+        let stored = StoredOidcKey {
+            state: SamlKeyState::Published,
+            kid,
+            private_key,
+        };
+        Self { kind, stored }
+    }
+}
+
+impl SigningKey for OidcSigningKey {
+    const DOCUMENT_KIND: &str = OIDC_KEY;
+    const AUDIT_ACTION: AuditAction = AuditAction::OidcKeyChanged;
+    const LIST_COMMAND: &str = "castor oidc keys list";
+    const RETIREMENT_DELAY: &str = "two days, because clients cache the keys";
+
+    fn parse(_: &DocumentId, text: &str) -> Option<Self> {
+        let (stored, key) = StoredOidcKey::parse(text).ok()?;
+        let kind = key.kind();
+        Some(Self { kind, stored })
+    }
+
+    fn id(&self) -> &str {
+        &self.stored.kid
+    }
+
+    fn state(&self) -> SamlKeyState {
+        self.stored.state
+    }
+
+    fn into_text(mut self, state: SamlKeyState) -> String {
+        self.stored.state = state;
+        self.stored.to_text()
+    }
+
+    fn group(&self) -> Option<KeyKind> {
+        Some(self.kind)
+    }
 }
 
 /// `GET /admin/v1/oidc`
@@ -46,13 +79,13 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
-    let to_info = |(stored, key): &(StoredOidcKey, PrivateKey)| OidcKey {
+    let to_info = |OidcSigningKey { kind, stored }: &OidcSigningKey| OidcKey {
         kid: stored.kid.clone(),
         state: match stored.state {
             SamlKeyState::Active => "active".to_owned(),
             SamlKeyState::Published => "published".to_owned(),
         },
-        algorithm: jwk::algorithm(key.kind()).to_owned(),
+        algorithm: jwk::algorithm(*kind).to_owned(),
     };
     let keys = load_keys(documents).iter().map(to_info).collect();
     Json(OidcKeys { keys }).into_response()
@@ -102,37 +135,19 @@ pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<NewOidcKey>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let key = match PrivateKey::from_pem(&request.private_key) {
-        Ok(key) => key,
-        Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
-    };
+) -> Result<Response, KeyRotationError> {
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    let key = PrivateKey::from_pem(&request.private_key)?;
     let kid = request
         .kid
         .clone()
         .unwrap_or_else(|| jwk::thumbprint(key.public_key()));
     if kid.is_empty() || kid.len() > MAX_KID_BYTES || kid.chars().any(char::is_control) {
-        let message = format!("the name of a key has 1 to {MAX_KID_BYTES} characters");
-        return error_response(StatusCode::BAD_REQUEST, message);
+        return Err(KeyRotationError::InvalidId { max: MAX_KID_BYTES });
     }
-    let is_first = load_keys(&documents)
-        .iter()
-        .all(|(_, other)| other.kind() != key.kind());
-    let stored = StoredOidcKey {
-        state: if is_first {
-            SamlKeyState::Active
-        } else {
-            SamlKeyState::Published
-        },
-        kid,
-        private_key: request.private_key.clone(),
-    };
-    let changes = vec![(stored.kid.clone(), Some(stored))];
-    save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Absent).await
+    let key = OidcSigningKey::new(kid, key.kind(), request.private_key.clone());
+    rotation.add(key).await?;
+    Ok(show(State(admin)).await)
 }
 
 /// `POST /admin/v1/oidc/keys/activate`: makes a key the signing key of its type. The previous one
@@ -141,26 +156,10 @@ pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<OidcKeyRequest>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let keys = load_keys(&documents);
-    let Some(kind) = key_kind(&keys, &request.kid) else {
-        return no_such_key(&request.kid);
-    };
-    let same_kind = keys.into_iter().filter(|(_, key)| key.kind() == kind);
-    let changes = same_kind.map(|(mut stored, _)| {
-        stored.state = if stored.kid == request.kid {
-            SamlKeyState::Active
-        } else {
-            SamlKeyState::Published
-        };
-        (stored.kid.clone(), Some(stored))
-    });
-    let changes = changes.collect();
-    save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Any).await
+) -> Result<Response, KeyRotationError> {
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    rotation.activate(&request.kid).await?;
+    Ok(show(State(admin)).await)
 }
 
 /// `POST /admin/v1/oidc/keys/retire`: removes an inactive key.
@@ -168,35 +167,10 @@ pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<OidcKeyRequest>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let keys = load_keys(&documents);
-    let entry = keys.iter().find(|(stored, _)| stored.kid == request.kid);
-    match entry.map(|(stored, _)| stored.state) {
-        None => no_such_key(&request.kid),
-        Some(SamlKeyState::Active) => error_response(
-            StatusCode::CONFLICT,
-            "this is the signing key: activate another one first, and wait two days, because \
-             clients cache the keys",
-        ),
-        Some(SamlKeyState::Published) => {
-            let changes = vec![(request.kid, None)];
-            save_oidc_keys(&admin, &documents, &actor, changes, Precondition::Any).await
-        }
-    }
-}
-
-fn key_kind(keys: &[(StoredOidcKey, PrivateKey)], kid: &str) -> Option<KeyKind> {
-    let entry = keys.iter().find(|(stored, _)| stored.kid == kid);
-    entry.map(|(_, key)| key.kind())
-}
-
-fn no_such_key(kid: &str) -> Response {
-    let message = format!("there is no key {kid}; `castor oidc keys list` shows them");
-    error_response(StatusCode::NOT_FOUND, message)
+) -> Result<Response, KeyRotationError> {
+    let rotation = KeyRotation::<OidcSigningKey>::begin(&admin, &actor)?;
+    rotation.retire(&request.kid).await?;
+    Ok(show(State(admin)).await)
 }
 
 /// Returns the endpoints of the provider, and whether it has an active key.
@@ -206,7 +180,7 @@ pub(crate) fn oidc_provider(documents: Option<&Documents>, config: &LiveConfig) 
         addresses: oidc_endpoints(&config.load()),
         signs: keys
             .iter()
-            .any(|(key, _)| key.state == SamlKeyState::Active),
+            .any(|key: &OidcSigningKey| key.state() == SamlKeyState::Active),
     }
 }
 
@@ -214,37 +188,20 @@ pub(crate) fn oidc_provider(documents: Option<&Documents>, config: &LiveConfig) 
 pub(crate) async fn create_first_oidc_key(
     admin: &Admin,
     actor: &Actor,
-) -> Result<(), Box<Response>> {
-    let documents = admin.documents()?;
-    if !load_keys(documents).is_empty() {
+) -> Result<(), KeyRotationError> {
+    let rotation = KeyRotation::<OidcSigningKey>::begin(admin, actor)?;
+    if !rotation.keys().is_empty() {
         return Ok(());
     }
     let generate = || {
         let key = PrivateKey::generate_rsa()?;
-        Some((jwk::thumbprint(key.public_key()), key.to_pem().ok()?))
+        let (kid, pem) = (jwk::thumbprint(key.public_key()), key.to_pem().ok()?);
+        Some(OidcSigningKey::new(kid, key.kind(), pem.to_string()))
     };
     let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
-    let (kid, pem) = generated.ok_or_else(|| {
-        Box::new(error_response(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "no key could be generated",
-        ))
-    })?;
-    let key = StoredOidcKey {
-        state: SamlKeyState::Active,
-        kid: kid.clone(),
-        private_key: pem.to_string(),
-    };
-    let texts = std::iter::once((kid, Some(key.to_text())));
-    save_signing_keys(
-        &admin.audit,
-        documents,
-        actor,
-        (OIDC_KEY, AuditAction::OidcKeyChanged),
-        texts,
-        &Precondition::Absent,
-    )
-    .await
+    let key = generated.ok_or(KeyRotationError::Generation)?;
+    rotation.add(key).await?;
+    Ok(())
 }
 
 /// Returns all OIDC and OAuth 2 clients. Secrets are omitted for clients that are defined in
@@ -263,21 +220,4 @@ pub(super) fn oidc_clients(services: &ServiceRegistry) -> Vec<OidcClient> {
         })
     });
     clients.collect()
-}
-
-async fn save_oidc_keys(
-    admin: &Admin,
-    documents: &Documents,
-    actor: &Actor,
-    keys: Vec<(String, Option<StoredOidcKey>)>,
-    precondition: Precondition,
-) -> Response {
-    let texts = keys
-        .into_iter()
-        .map(|(kid, key)| (kid, key.map(|key| key.to_text())));
-    let kind = (OIDC_KEY, AuditAction::OidcKeyChanged);
-    match save_signing_keys(&admin.audit, documents, actor, kind, texts, &precondition).await {
-        Ok(()) => show(State(admin.clone())).await,
-        Err(response) => *response,
-    }
 }

@@ -8,17 +8,15 @@ use axum::response::{IntoResponse, Response};
 use castor_documents::DocumentId;
 use castor_proto::ticket::Principal;
 use castor_saml::keys::Certificate;
-use http::StatusCode;
 use serde::Deserialize;
 
 use super::Admin;
 use super::access::Actor;
-use super::api::error_response;
-use super::documents::change_error_response;
+use super::key_rotation::{KeyRotation, KeyRotationError, SigningKey, load_keys};
 use castor_api::saml::{SamlKeyInfo, SamlKeysChanged, SamlPreview, SamlReport};
-use castor_audit::{Audit, AuditAction};
+use castor_audit::AuditAction;
+use castor_cluster::documents::SAML_KEY;
 use castor_cluster::documents::saml_key::{SamlKeyState, StoredSamlKey};
-use castor_cluster::documents::{DocumentChange, Documents, Precondition, SAML_KEY};
 use castor_metadata::SpLookupError;
 use castor_services::registry::RegistrySnapshot;
 use castor_services::{RegisteredService, ServiceRegistry};
@@ -59,19 +57,39 @@ pub(super) struct SamlKeyRequest {
     id: String,
 }
 
-/// Returns the keys that this node can decrypt, with their ids.
-fn load_keys(documents: &Documents) -> Vec<(String, StoredSamlKey)> {
-    let stored = documents.versions().read();
-    let versions: Vec<_> = stored.by_kind(SAML_KEY).cloned().collect();
-    drop(stored);
-    let decrypt = |version: castor_documents::DocumentVersion| {
-        let text = documents.plaintext(&version).ok()??;
-        Some((
-            version.id().key.clone(),
-            StoredSamlKey::parse(&text).ok()?.0,
-        ))
-    };
-    versions.into_iter().filter_map(decrypt).collect()
+struct SamlSigningKey {
+    id: String,
+    certificate: Certificate,
+    stored: StoredSamlKey,
+}
+
+impl SigningKey for SamlSigningKey {
+    const DOCUMENT_KIND: &str = SAML_KEY;
+    const AUDIT_ACTION: AuditAction = AuditAction::SamlKeyChanged;
+    const LIST_COMMAND: &str = "castor saml list";
+    const RETIREMENT_DELAY: &str = "until all SPs have it";
+
+    fn parse(document: &DocumentId, text: &str) -> Option<Self> {
+        let (stored, credential) = StoredSamlKey::parse(text).ok()?;
+        Some(Self {
+            id: document.key.clone(),
+            certificate: credential.certificate().clone(),
+            stored,
+        })
+    }
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn state(&self) -> SamlKeyState {
+        self.stored.state
+    }
+
+    fn into_text(mut self, state: SamlKeyState) -> String {
+        self.stored.state = state;
+        self.stored.to_text()
+    }
 }
 
 /// `GET /admin/v1/saml`
@@ -80,20 +98,14 @@ pub(super) async fn show(State(admin): State<Admin>) -> Response {
         Ok(documents) => documents,
         Err(response) => return *response,
     };
-    let to_info = |(id, key): (String, StoredSamlKey)| {
-        let certificate = key.credential().ok()?.certificate().clone();
-        Some(SamlKeyInfo {
-            id,
-            state: key.state,
-            kind: format!("{:?}", certificate.kind()).to_uppercase(),
-            expires: certificate.not_after().to_string(),
-            fingerprint: certificate.fingerprint(),
-        })
+    let to_info = |key: SamlSigningKey| SamlKeyInfo {
+        id: key.id,
+        state: key.stored.state,
+        kind: format!("{:?}", key.certificate.kind()).to_uppercase(),
+        expires: key.certificate.not_after().to_string(),
+        fingerprint: key.certificate.fingerprint(),
     };
-    let keys = load_keys(documents)
-        .into_iter()
-        .filter_map(to_info)
-        .collect();
+    let keys = load_keys(documents).into_iter().map(to_info).collect();
     let report = admin.saml.as_ref().map(|report| report());
     let mut body = SamlReport {
         keys,
@@ -113,39 +125,21 @@ pub(super) async fn add(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<NewSamlKey>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let is_first = load_keys(&documents).is_empty();
-    let key = StoredSamlKey {
-        state: if is_first {
-            SamlKeyState::Active
-        } else {
-            SamlKeyState::Published
-        },
+) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let stored = StoredSamlKey {
+        state: SamlKeyState::Published,
         certificate: request.certificate,
         private_key: request.private_key,
     };
-    let id = match key.credential() {
-        Ok(credential) => credential
-            .certificate()
-            .fingerprint()
-            .chars()
-            .take(16)
-            .collect(),
-        Err(error) => return error_response(StatusCode::BAD_REQUEST, error.to_string()),
+    let certificate = stored.credential()?.certificate().clone();
+    let key = SamlSigningKey {
+        id: certificate.fingerprint().chars().take(16).collect(),
+        certificate,
+        stored,
     };
-    let updates = [(id, Some(key))];
-    save_saml_keys(
-        &admin.audit,
-        &documents,
-        actor,
-        updates.into(),
-        Precondition::Absent,
-    )
-    .await
+    let keys = rotation.add(key).await?;
+    Ok(Json(SamlKeysChanged { keys }))
 }
 
 /// `POST /admin/v1/saml/keys/activate`: makes a key the signing key. The previous one stays
@@ -154,31 +148,10 @@ pub(super) async fn activate(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<SamlKeyRequest>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let mut keys = load_keys(&documents);
-    if !keys.iter().any(|(id, _)| *id == request.id) {
-        return no_such_key(&request.id);
-    }
-    for (id, key) in &mut keys {
-        key.state = if *id == request.id {
-            SamlKeyState::Active
-        } else {
-            SamlKeyState::Published
-        };
-    }
-    let updates = keys.into_iter().map(|(id, key)| (id, Some(key)));
-    save_saml_keys(
-        &admin.audit,
-        &documents,
-        actor,
-        updates.collect(),
-        Precondition::Any,
-    )
-    .await
+) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let keys = rotation.activate(&request.id).await?;
+    Ok(Json(SamlKeysChanged { keys }))
 }
 
 /// `POST /admin/v1/saml/keys/retire`: removes an inactive key.
@@ -186,34 +159,14 @@ pub(super) async fn retire(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Json(request): Json<SamlKeyRequest>,
-) -> Response {
-    let documents = match admin.documents() {
-        Ok(documents) => documents.clone(),
-        Err(response) => return *response,
-    };
-    let (retired, remaining): (Vec<_>, Vec<_>) = load_keys(&documents)
-        .into_iter()
-        .partition(|(id, _)| *id == request.id);
-    match retired.first() {
-        None => return no_such_key(&request.id),
-        Some((_, key)) if key.state == SamlKeyState::Active => {
-            return error_response(
-                StatusCode::CONFLICT,
-                "this is the signing key: activate another one first, and wait until all SPs have \
-                 it",
-            );
-        }
-        Some(_) => {}
+) -> Result<Json<SamlKeysChanged>, KeyRotationError> {
+    let rotation = KeyRotation::<SamlSigningKey>::begin(&admin, &actor)?;
+    let key = rotation.find_inactive(&request.id)?;
+    if let Some(service) = find_dependent_service(&admin.services, key, rotation.keys()) {
+        return Err(KeyRotationError::RequiredByService { service });
     }
-    if let Some(name) = find_dependent_service(&admin.services, &retired, &remaining) {
-        let message = format!(
-            "this key still signs for {name}: remove signingCredentialFingerprint or signingKeyAlgorithm from its \
-             definition first"
-        );
-        return error_response(StatusCode::CONFLICT, message);
-    }
-    let updates = vec![(request.id, None)];
-    save_saml_keys(&admin.audit, &documents, actor, updates, Precondition::Any).await
+    let keys = rotation.retire(&request.id).await?;
+    Ok(Json(SamlKeysChanged { keys }))
 }
 
 /// `POST /admin/v1/saml/trial`: previews what an SP would receive about a user.
@@ -242,11 +195,6 @@ pub(super) async fn preview(
     Json(result.unwrap_or_default()).into_response()
 }
 
-fn no_such_key(id: &str) -> Response {
-    let message = format!("there is no key {id}; `castor saml list` shows them");
-    error_response(StatusCode::NOT_FOUND, message)
-}
-
 /// Previews what an SP would receive about a user, under the first definition whose metadata
 /// contains the SP. Returns `None` if there is no such definition, or the IdP is not
 /// configured. May block.
@@ -273,72 +221,19 @@ pub(crate) fn preview_saml_response(
     }
 }
 
-/// Returns the name of a service that accepts one of the `retired` keys but none of the
-/// `remaining` ones.
+/// Returns the name of a service that accepts `key` and no other of `keys`.
 fn find_dependent_service(
     services: &ServiceRegistry,
-    retired: &[(String, StoredSamlKey)],
-    remaining: &[(String, StoredSamlKey)],
+    key: &SamlSigningKey,
+    keys: &[SamlSigningKey],
 ) -> Option<String> {
-    let certificates = |keys: &[(String, StoredSamlKey)]| {
-        let credentials = keys.iter().filter_map(|(_, key)| key.credential().ok());
-        credentials
-            .map(|key| key.certificate().clone())
-            .collect::<Vec<_>>()
-    };
-    let (retired, remaining) = (certificates(retired), certificates(remaining));
-    let services = services.snapshot();
-    let dependent = services.iter().find(|service| {
-        let signing = service.saml.as_ref().map(|saml| &saml.signing);
-        let accepts = |keys: &[Certificate]| {
-            signing.is_some_and(|signing| keys.iter().any(|key| signing.allows_key(key)))
+    let snapshot = services.snapshot();
+    let dependent = snapshot.iter().find(|service| {
+        let saml = service.saml.as_ref();
+        let accepts = |key: &SamlSigningKey| {
+            saml.is_some_and(|saml| saml.signing.allows_key(&key.certificate))
         };
-        accepts(&retired) && !accepts(&remaining)
+        accepts(key) && !keys.iter().filter(|other| other.id != key.id).any(accepts)
     });
     dependent.map(|service| service.name.clone())
-}
-
-async fn save_saml_keys(
-    audit: &Audit,
-    documents: &Documents,
-    actor: Actor,
-    keys: Vec<(String, Option<StoredSamlKey>)>,
-    precondition: Precondition,
-) -> Response {
-    let ids = keys.iter().map(|(id, _)| id.clone()).collect();
-    let texts = keys
-        .into_iter()
-        .map(|(id, key)| (id, key.map(|key| key.to_text())));
-    let kind = (SAML_KEY, AuditAction::SamlKeyChanged);
-    match save_signing_keys(audit, documents, &actor, kind, texts, &precondition).await {
-        Ok(()) => Json(SamlKeysChanged { keys: ids }).into_response(),
-        Err(response) => *response,
-    }
-}
-
-/// Saves or removes the signing keys of a protocol, and audits each change.
-pub(super) async fn save_signing_keys(
-    audit: &Audit,
-    documents: &Documents,
-    actor: &Actor,
-    (kind, action): (&str, AuditAction),
-    keys: impl Iterator<Item = (String, Option<String>)>,
-    precondition: &Precondition,
-) -> Result<(), Box<Response>> {
-    let changes = keys.map(|(id, content)| DocumentChange {
-        id: DocumentId::new(kind, id),
-        content,
-        precondition: precondition.clone(),
-    });
-    let result = documents.commit(changes.collect(), &actor.name).await;
-    for version in &result
-        .map_err(|error| change_error_response(&error))?
-        .versions
-    {
-        let resource = format!("{}, version {}", version.id().key, version.stamp());
-        actor.audit(audit, action, resource);
-    }
-    // The response lists the stored keys, so it is correct even if they are still being loaded.
-    documents.wait_until_applied().await.ok();
-    Ok(())
 }
