@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::Actuator;
 use super::input::{ParsedQuery, bad_request, non_empty};
+use super::recorded_event::RecordedEvent;
 use crate::admin::Actor;
 use castor_audit::AuditAction;
 use castor_user::UserKey;
@@ -63,32 +64,31 @@ pub(super) async fn events(
         .admin
         .audit_action(&actor, AuditAction::AuditListed, criteria);
     let masks = principal.map(|principal| actuator.sso.throttle.all_masks(principal));
-    let matches_principal = |subject: &Value| {
-        let subject = subject.as_str().unwrap_or_default();
+    let matches_principal = |subject: &str| {
         principal.is_none_or(|principal| UserKey::new(principal) == UserKey::new(subject))
             || masks.as_ref().is_some_and(|masks| masks.contains(subject))
     };
     let events: Vec<Value> = (recent.iter())
         .filter(|recent| after.is_none_or(|after| recent.when > after))
-        .filter_map(|recent| serde_json::from_str::<Value>(&recent.json).ok())
-        .filter(|event| matches_principal(&event["who"]))
-        .filter(|event| kind.is_none_or(|kind| event["action"] == kind))
+        .filter_map(|recent| serde_json::from_str::<RecordedEvent>(&recent.json).ok())
+        .filter(|event| matches_principal(&event.who))
+        .filter(|event| kind.is_none_or(|kind| event.action == kind))
         .map(|event| to_spring_event(&event))
         .collect();
     Json(json!({ "events": events })).into_response()
 }
 
-fn to_spring_event(event: &Value) -> Value {
+fn to_spring_event(event: &RecordedEvent) -> Value {
     json!({
-        "timestamp": event["when"],
-        "principal": event["who"],
-        "type": event["action"],
+        "timestamp": event.when,
+        "principal": event.who,
+        "type": event.action,
         "data": {
-            "resource": event["what"],
-            "clientIpAddress": event["clientIpAddress"],
-            "serverIpAddress": event["serverIpAddress"],
-            "node": event["node"],
-            "requestId": event["requestId"],
+            "resource": event.what,
+            "clientIpAddress": event.client_ip_address,
+            "serverIpAddress": event.server_ip_address,
+            "node": event.node,
+            "requestId": event.request_id,
         },
     })
 }

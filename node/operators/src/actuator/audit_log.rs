@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::Actuator;
 use super::input::{JsonOrForm, bad_request, non_empty};
+use super::recorded_event::RecordedEvent;
 use crate::admin::Actor;
 use castor_audit::AuditAction;
-use castor_services::pattern::{MatchMode, Pattern, UndecidableMatchError};
+use castor_services::pattern::{MatchMode, Pattern, PatternError, UndecidableMatchError};
 
 /// The node keeps no older events.
 const MAX_INTERVAL_DAYS: i64 = 366;
@@ -63,7 +64,7 @@ pub(super) async fn search(
 async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) -> Response {
     let mut filter = match AuditLogFilter::parse(query, actuator.handle.wall_now()) {
         Ok(filter) => filter,
-        Err(message) => return bad_request(message),
+        Err(error) => return bad_request(error.to_string()),
     };
     let principal = non_empty(query.principal.as_ref());
     if let Some(name) = principal {
@@ -86,8 +87,8 @@ async fn find_events(actuator: &Actuator, actor: &Actor, query: &AuditLogQuery) 
         let recent = buffered
             .iter()
             .filter(|buffered| filter.since.is_none_or(|since| buffered.when > since));
-        let parsed =
-            recent.filter_map(|buffered| serde_json::from_str::<Value>(&buffered.json).ok());
+        let parsed = recent
+            .filter_map(|buffered| serde_json::from_str::<RecordedEvent>(&buffered.json).ok());
         let mut matches = Vec::new();
         for event in parsed {
             if filter.matches(&event)? {
@@ -124,17 +125,33 @@ impl AuditLogQuery {
     }
 }
 
-/// A compiled query.
+#[derive(Debug, thiserror::Error)]
+enum AuditQueryError {
+    #[error(
+        "the interval must be a duration such as PT1H or P1D, above zero and at most \
+         {MAX_INTERVAL_DAYS} days"
+    )]
+    InvalidInterval,
+    #[error("{field}: {error}")]
+    InvalidPattern {
+        field: &'static str,
+        error: PatternError,
+    },
+}
+
+/// A compiled query. Each pattern must match the whole value.
 struct AuditLogFilter {
     since: Option<Timestamp>,
-    /// Keys of an audit event, and the pattern that the whole value must match.
-    patterns: Vec<(&'static str, Pattern)>,
+    action: Option<Pattern>,
+    client_address: Option<Pattern>,
+    principal: Option<Pattern>,
+    resource: Option<Pattern>,
     /// The masks that may replace the principal in events if no account source knows the name.
     masks: BTreeSet<String>,
 }
 
 impl AuditLogFilter {
-    fn parse(query: &AuditLogQuery, now_ms: u64) -> Result<Self, String> {
+    fn parse(query: &AuditLogQuery, now_ms: u64) -> Result<Self, AuditQueryError> {
         let since = match non_empty(query.interval.as_ref()) {
             None => None,
             Some(text) => Some(parse_interval_start(
@@ -142,87 +159,69 @@ impl AuditLogFilter {
                 castor_util::clock::timestamp(now_ms),
             )?),
         };
-        let fields = [
-            ("actionPerformed", "action", &query.action_performed),
-            (
-                "clientIpAddress",
-                "clientIpAddress",
-                &query.client_ip_address,
-            ),
-            ("principal", "who", &query.principal),
-            (
-                "resourceOperatedUpon",
-                "what",
-                &query.resource_operated_upon,
-            ),
-        ];
-        let mut patterns = Vec::new();
-        for (name, key, text) in fields {
-            if let Some(text) = non_empty(text.as_ref()) {
-                let pattern = Pattern::compile(text, MatchMode::Full, false)
-                    .map_err(|error| format!("{name}: {error}"))?;
-                patterns.push((key, pattern));
-            }
-        }
+        let compile = |field, text: &Option<String>| {
+            non_empty(text.as_ref())
+                .map(|text| Pattern::compile(text, MatchMode::Full, false))
+                .transpose()
+                .map_err(|error| AuditQueryError::InvalidPattern { field, error })
+        };
         Ok(Self {
             since,
-            patterns,
+            action: compile("actionPerformed", &query.action_performed)?,
+            client_address: compile("clientIpAddress", &query.client_ip_address)?,
+            principal: compile("principal", &query.principal)?,
+            resource: compile("resourceOperatedUpon", &query.resource_operated_upon)?,
             masks: BTreeSet::new(),
         })
     }
 
     /// Returns whether an event matches. A pattern that takes too long aborts the search, because
     /// each further event could take as long.
-    fn matches(&self, event: &Value) -> Result<bool, UndecidableMatchError> {
-        for (key, pattern) in &self.patterns {
-            let value = event[*key].as_str().unwrap_or_default();
-            let is_masked = *key == "who" && self.masks.contains(value);
-            if !is_masked && !pattern.matches(value)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+    fn matches(&self, event: &RecordedEvent) -> Result<bool, UndecidableMatchError> {
+        let matches = |pattern: &Option<Pattern>, value: &str| match pattern {
+            Some(pattern) => pattern.matches(value),
+            None => Ok(true),
+        };
+        Ok(matches(&self.action, &event.action)?
+            && matches(&self.client_address, &event.client_ip_address)?
+            && (self.masks.contains(&event.who) || matches(&self.principal, &event.who)?)
+            && matches(&self.resource, &event.what)?)
     }
 }
 
 /// Returns the start of an interval such as `PT1H` or `P1D` that ends at `now`.
-fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    let invalid = || {
-        format!(
-            "the interval must be a duration such as PT1H or P1D, above zero and at most \
-             {MAX_INTERVAL_DAYS} days"
-        )
-    };
+fn parse_interval_start(text: &str, now: Timestamp) -> Result<Timestamp, AuditQueryError> {
     // The parser would also accept a number without a unit, so require the `P`.
     if text.len() > MAX_INTERVAL_BYTES || !text.starts_with(['P', 'p']) {
-        return Err(invalid());
+        return Err(AuditQueryError::InvalidInterval);
     }
-    let span: jiff::Span = text.parse().map_err(|_| invalid())?;
+    let span: jiff::Span = text.parse().map_err(|_| AuditQueryError::InvalidInterval)?;
     let length = span
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .map_err(|_| invalid())?;
+        .map_err(|_| AuditQueryError::InvalidInterval)?;
     if !length.is_positive() || length.as_secs() > MAX_INTERVAL_DAYS * 86_400 {
-        return Err(invalid());
+        return Err(AuditQueryError::InvalidInterval);
     }
-    now.checked_sub(length).map_err(|_| invalid())
+    now.checked_sub(length)
+        .map_err(|_| AuditQueryError::InvalidInterval)
 }
 
 /// Converts an event to Apereo's format, with the addresses under both the old and the new keys.
-fn to_apereo_event(event: &Value) -> Value {
+fn to_apereo_event(event: &RecordedEvent) -> Value {
     json!({
-        "principal": event["who"],
-        "resourceOperatedUpon": event["what"],
-        "actionPerformed": event["action"],
-        "applicationCode": event["application"],
-        "whenActionWasPerformed": event["when"],
-        "clientIpAddress": event["clientIpAddress"],
-        "serverIpAddress": event["serverIpAddress"],
+        "principal": event.who,
+        "resourceOperatedUpon": event.what,
+        "actionPerformed": event.action,
+        "applicationCode": event.application,
+        "whenActionWasPerformed": event.when,
+        "clientIpAddress": event.client_ip_address,
+        "serverIpAddress": event.server_ip_address,
         "clientInfo": {
-            "clientIpAddress": event["clientIpAddress"],
-            "serverIpAddress": event["serverIpAddress"],
+            "clientIpAddress": event.client_ip_address,
+            "serverIpAddress": event.server_ip_address,
         },
-        "node": event["node"],
-        "requestId": event["requestId"],
+        "node": event.node,
+        "requestId": event.request_id,
     })
 }
 
@@ -266,14 +265,20 @@ mod tests {
 
     #[test]
     fn patterns_match_whole_values() {
-        let event = json!({"who": "jane", "action": "AUTHENTICATION_SUCCESS", "what": "x"});
+        let event = RecordedEvent {
+            who: "jane".to_owned(),
+            action: "AUTHENTICATION_SUCCESS".to_owned(),
+            ..RecordedEvent::default()
+        };
         let filter = |principal: &str, action: &str| {
             let query = AuditLogQuery {
                 principal: Some(principal.to_owned()),
                 action_performed: Some(action.to_owned()),
                 ..AuditLogQuery::default()
             };
-            AuditLogFilter::parse(&query, 0).map(|filter| filter.matches(&event).unwrap())
+            AuditLogFilter::parse(&query, 0)
+                .map(|filter| filter.matches(&event).unwrap())
+                .map_err(|error| error.to_string())
         };
         assert_eq!(filter("jane", ""), Ok(true));
         assert_eq!(filter("ja.*", "AUTHENTICATION_.+"), Ok(true));

@@ -28,6 +28,7 @@ mod info;
 mod input;
 mod links;
 mod loggers;
+mod recorded_event;
 mod registered_services;
 mod release_attributes;
 mod sso_sessions;
