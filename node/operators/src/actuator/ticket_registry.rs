@@ -34,6 +34,21 @@ pub(super) struct TicketRegistryQuery {
     decode: Option<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum TicketQueryError {
+    #[error("tickets are never shown raw; leave decode out")]
+    RawTickets,
+    #[error("id must be a handle that this endpoint has returned; ticket ids are secret")]
+    TicketId,
+    #[error(
+        "service and proxy tickets live for seconds and cannot be listed; \
+         statistics and metrics count them"
+    )]
+    ShortLivedType,
+    #[error("type must be TGT or PGT")]
+    UnknownType,
+}
+
 /// `GET /ticketRegistry/query`.
 pub(super) async fn query(
     State(actuator): State<Actuator>,
@@ -60,7 +75,7 @@ async fn find_tickets(
     actor: &Actor,
     query: &TicketRegistryQuery,
 ) -> Result<Vec<Value>, Box<Response>> {
-    let kind = parse_kind(query).map_err(|message| Box::new(bad_request(message)))?;
+    let kind = parse_kind(query).map_err(|error| Box::new(bad_request(error.to_string())))?;
     let count = PageRange::parse(None, query.count.as_ref())?.count;
     let requested = non_empty(query.id.as_ref()).map(str::to_owned);
     let (action, prefix) = match kind {
@@ -100,13 +115,13 @@ async fn find_tickets(
 }
 
 /// Validates the query and returns the requested ticket kind.
-fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, &'static str> {
+fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, TicketQueryError> {
     if non_empty(query.decode.as_ref()).is_some_and(|decode| decode != "true") {
-        return Err("tickets are never shown raw; leave decode out");
+        return Err(TicketQueryError::RawTickets);
     }
     let id = non_empty(query.id.as_ref()).unwrap_or_default();
     if id.contains('-') {
-        return Err("id must be a handle that this endpoint has returned; ticket ids are secret");
+        return Err(TicketQueryError::TicketId);
     }
     match non_empty(query.kind.as_ref())
         .map(str::to_ascii_uppercase)
@@ -114,11 +129,8 @@ fn parse_kind(query: &TicketRegistryQuery) -> Result<TicketKind, &'static str> {
     {
         Some("TGT") => Ok(TicketKind::Tgt),
         Some("PGT") => Ok(TicketKind::Pgt),
-        Some("ST" | "PT") => Err(
-            "service and proxy tickets live for seconds and cannot be listed; \
-                                  statistics and metrics count them",
-        ),
-        _ => Err("type must be TGT or PGT"),
+        Some("ST" | "PT") => Err(TicketQueryError::ShortLivedType),
+        _ => Err(TicketQueryError::UnknownType),
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
-use castor_documents::{DocumentId, DocumentVersion};
+use castor_documents::{DocumentId, DocumentVersion, InvalidVersionError};
+use castor_proto::error::KeyRingError;
 use castor_proto::seal::{KeyRing, KeyRole};
 use http::StatusCode;
 use serde::Deserialize;
@@ -90,8 +91,16 @@ pub(super) struct RestoreRequest {
     secrets: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum InvalidBackupError {
+    #[error(transparent)]
+    Version(#[from] InvalidVersionError),
+    #[error(transparent)]
+    KeyRing(#[from] KeyRingError),
+}
+
 impl RestoreRequest {
-    fn parse(self) -> Result<DocumentRestore, String> {
+    fn parse(self) -> Result<DocumentRestore, InvalidBackupError> {
         let versions = self
             .versions
             .iter()
@@ -101,8 +110,8 @@ impl RestoreRequest {
         let ring = Some(&ring).filter(|ring| !ring.is_empty());
         let ring = ring.map(|ring| KeyRing::parse(ring)).transpose();
         Ok(DocumentRestore {
-            versions: versions.map_err(|error| error.to_string())?,
-            ring: ring.map_err(|error| error.to_string())?.map(Arc::new),
+            versions: versions?,
+            ring: ring?.map(Arc::new),
             exact: self.exact,
             secrets: self.secrets,
         })
@@ -119,7 +128,9 @@ fn prepare_restore(
         return Err(Box::new(response));
     }
     let documents = admin.documents()?.clone();
-    let bad_request = |message: String| Box::new(error_response(StatusCode::BAD_REQUEST, message));
+    let bad_request = |error: InvalidBackupError| {
+        Box::new(error_response(StatusCode::BAD_REQUEST, error.to_string()))
+    };
     Ok((documents, request.parse().map_err(bad_request)?))
 }
 

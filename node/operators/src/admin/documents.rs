@@ -1,12 +1,13 @@
 //! The endpoints for service definitions and settings that are stored in the cluster.
 
 use std::collections::{BTreeSet, HashSet};
+use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Extension, Path, State};
 use axum::response::{IntoResponse, Response};
-use castor_documents::{DocumentId, DocumentVersion};
+use castor_documents::{DocumentId, DocumentVersion, VersionStamp};
 use castor_proto::ids::NodeName;
 use http::StatusCode;
 
@@ -31,6 +32,14 @@ const MAX_CHANGES: usize = 10_000;
 /// With more new definitions, searching every stored text for each of them takes longer than
 /// parsing it once.
 const MAX_PREFILTERED_CHANGES: usize = 16;
+
+#[derive(Debug, thiserror::Error)]
+enum ChangeRequestError {
+    #[error("more than {MAX_CHANGES} at once")]
+    TooManyChanges,
+    #[error(transparent)]
+    InvalidVersion(<VersionStamp as FromStr>::Err),
+}
 
 /// Maps a path segment to a document kind.
 fn parse_kind(name: &str) -> Option<&'static str> {
@@ -85,8 +94,8 @@ fn prepare_changes(
     let kind = parse_kind(kind).ok_or_else(|| Box::new(unknown_kind()))?;
     let documents = admin.documents()?.clone();
     let changes = parse_changes(kind, requests);
-    let changes =
-        changes.map_err(|message| Box::new(error_response(StatusCode::BAD_REQUEST, message)))?;
+    let changes = changes
+        .map_err(|error| Box::new(error_response(StatusCode::BAD_REQUEST, error.to_string())))?;
     Ok((documents, changes))
 }
 
@@ -224,17 +233,19 @@ pub(super) async fn history(
 fn parse_changes(
     kind: &'static str,
     requested: Vec<ChangeRequest>,
-) -> Result<Vec<DocumentChange>, String> {
+) -> Result<Vec<DocumentChange>, ChangeRequestError> {
     if requested.len() > MAX_CHANGES {
-        return Err(format!("more than {MAX_CHANGES} at once"));
+        return Err(ChangeRequestError::TooManyChanges);
     }
     let change = |requested: ChangeRequest| {
         let precondition = match requested.expected_version.as_deref() {
             None => Precondition::Any,
             Some("none") => Precondition::Absent,
-            Some(version) => {
-                Precondition::Version(version.parse().map_err(|error| format!("{error}"))?)
-            }
+            Some(version) => Precondition::Version(
+                version
+                    .parse()
+                    .map_err(ChangeRequestError::InvalidVersion)?,
+            ),
         };
         Ok(DocumentChange {
             id: DocumentId::new(kind, requested.key),

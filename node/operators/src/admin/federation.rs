@@ -5,17 +5,18 @@
 //! `[outbound]`. Nothing is stored.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use castor_saml::keys::Certificate;
-use castor_saml::metadata::{MAX_METADATA_BYTES, entity_id, find_entity};
+use castor_saml::keys::{Certificate, SamlKeyError};
+use castor_saml::metadata::{MAX_METADATA_BYTES, MetadataError, entity_id, find_entity};
 use castor_saml::xml::XmlLimits;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use jiff::Timestamp;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
 use super::Admin;
 use super::api::error_response;
@@ -25,7 +26,8 @@ use castor_api::federation::{
 use castor_config::{LiveConfig, pem};
 use castor_metadata::mdq_url;
 use castor_outbound::{
-    CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient, OutboundRequest,
+    CallError, CallPurpose, CallTarget, DownloadTimeouts, NetworkScope, OutboundClient,
+    OutboundRequest,
 };
 use castor_saml_idp::SamlIdp;
 use castor_services::saml::MetadataSource;
@@ -54,8 +56,30 @@ pub(super) struct FederationClient {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct FederationSource {
     url: String,
-    /// The trusted signing certificates in PEM, or the error from reading them.
-    signers: Option<Result<String, String>>,
+    signers: Option<SignerCertificates>,
+}
+
+/// The certificates that are trusted to sign the metadata of a source.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum SignerCertificates {
+    Pem(String),
+    Unreadable { path: PathBuf, reason: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+enum FetchEntityError {
+    #[error("{path}: {reason}")]
+    UnreadableCertificate { path: PathBuf, reason: String },
+    #[error("the federation's certificate: {0}")]
+    InvalidCertificate(#[from] SamlKeyError),
+    #[error(transparent)]
+    Download(#[from] CallError),
+    #[error("status {0}")]
+    Status(u16),
+    #[error(transparent)]
+    RejectedMetadata(#[from] MetadataError),
+    #[error(transparent)]
+    Task(#[from] JoinError),
 }
 
 /// `GET /admin/v1/saml/metadata`
@@ -88,7 +112,7 @@ pub(super) async fn copies(
         return no_metadata();
     };
     let now = clock::timestamp(admin.handle.wall_now());
-    let signers = query.certificates.map(Ok);
+    let signers = query.certificates.map(SignerCertificates::Pem);
     let sources = match query.url {
         Some(url) => vec![FederationSource { url, signers }],
         None => {
@@ -100,14 +124,13 @@ pub(super) async fn copies(
     for source in sources {
         let (outbound, id) = (federation.outbound.clone(), id.clone());
         fetches.spawn(async move {
-            let result = source.fetch_entity(&outbound, id, now).await;
-            let is_refused = matches!(result, Ok(Err(_)));
-            let copy = result.flatten();
+            let copy = source.fetch_entity(&outbound, id, now).await;
+            let is_refused = matches!(copy, Err(FetchEntityError::RejectedMetadata(_)));
             FederationCopy {
                 is_verified: source.signers.is_some(),
                 source: source.url,
                 is_refused,
-                problem: copy.as_ref().err().cloned(),
+                problem: copy.as_ref().err().map(ToString::to_string),
                 text: copy.ok().flatten(),
             }
         });
@@ -158,8 +181,13 @@ fn mdq_servers(services: &ServiceRegistry) -> Vec<FederationSource> {
             };
             let signers = metadata.signature.as_ref().map(|signature| {
                 let path = &signature.certificate;
-                let text = pem::read_certificate_text(path);
-                text.map_err(|error| format!("{}: {error}", path.display()))
+                match pem::read_certificate_text(path) {
+                    Ok(text) => SignerCertificates::Pem(text),
+                    Err(error) => SignerCertificates::Unreadable {
+                        path: path.clone(),
+                        reason: error.to_string(),
+                    },
+                }
             });
             let url = url.clone();
             if released_categories(service).is_empty() {
@@ -178,24 +206,25 @@ fn mdq_servers(services: &ServiceRegistry) -> Vec<FederationSource> {
 }
 
 impl FederationSource {
-    /// Fetches an entity, or returns `None` if the source does not have it. The inner error means
-    /// that the metadata was fetched but rejected.
+    /// Fetches an entity, or returns `None` if the source does not have it.
     async fn fetch_entity(
         &self,
         outbound: &OutboundClient,
         id: String,
         now: Timestamp,
-    ) -> Result<Result<Option<String>, String>, String> {
-        let signers = self.signers.clone().transpose()?;
-        let signers = signers
-            .map(|text| Certificate::parse_all(&text))
-            .transpose();
-        let signers = signers.map_err(|error| format!("the federation's certificate: {error}"))?;
+    ) -> Result<Option<String>, FetchEntityError> {
+        let signers = match self.signers.clone() {
+            None => None,
+            Some(SignerCertificates::Pem(text)) => Some(Certificate::parse_all(&text)?),
+            Some(SignerCertificates::Unreadable { path, reason }) => {
+                return Err(FetchEntityError::UnreadableCertificate { path, reason });
+            }
+        };
         let is_mdq = self.url.contains(ENTITY_ID_PLACEHOLDER);
         let url = mdq_url(&self.url, &id);
         let request = OutboundRequest {
             purpose: CallPurpose::Metadata,
-            target: CallTarget::parse(&url).map_err(|error| error.to_string())?,
+            target: CallTarget::parse(&url)?,
             scope: NetworkScope::Public,
             allow_http: signers.is_some(),
             body: None,
@@ -208,16 +237,16 @@ impl FederationSource {
         let headers = HeaderMap::from_iter([(header::ACCEPT, ACCEPT)]);
         let response = outbound
             .download(request, headers, (!is_mdq).then_some(AGGREGATE_TIMEOUTS))
-            .await;
-        let response = response.map_err(|error| error.to_string())?;
+            .await?;
         match response.status {
-            StatusCode::NOT_FOUND | StatusCode::GONE if is_mdq => return Ok(Ok(None)),
-            status if !status.is_success() => return Err(format!("status {}", status.as_u16())),
+            StatusCode::NOT_FOUND | StatusCode::GONE if is_mdq => return Ok(None),
+            status if !status.is_success() => {
+                return Err(FetchEntityError::Status(status.as_u16()));
+            }
             _ => {}
         }
         let parsed =
             spawn_blocking(move || find_entity(&response.body, signers.as_deref(), now, &id));
-        let parsed = parsed.await.map_err(|error| error.to_string())?;
-        Ok(parsed.map_err(|error| error.to_string()))
+        Ok(parsed.await??)
     }
 }

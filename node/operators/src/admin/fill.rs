@@ -14,12 +14,12 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
 use castor_proto::ticket::{Payload, Principal, Tgt};
-use castor_replication::driver::ReplicationHandle;
+use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_replication::engine::NewReusableTicket;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::access::Actor;
 use super::api::error_response;
@@ -44,6 +44,14 @@ pub(super) struct FillRequest {
     count: u64,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum FillError {
+    #[error(transparent)]
+    Replication(#[from] ReplicationError),
+    #[error(transparent)]
+    Task(#[from] JoinError),
+}
+
 pub(super) async fn fill(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
@@ -65,7 +73,7 @@ pub(super) async fn fill(
     admin.audit_action(&actor, AuditAction::TicketGrantingTicketCreated, resource);
     match create_all(&admin.handle, &demo, request).await {
         Ok(()) => Json(json!({ "created": request.count })).into_response(),
-        Err(message) => error_response(StatusCode::SERVICE_UNAVAILABLE, message),
+        Err(error) => error_response(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     }
 }
 
@@ -81,10 +89,10 @@ async fn create_all(
     handle: &ReplicationHandle,
     demo: &Arc<DemoFillConfig>,
     request: FillRequest,
-) -> Result<(), String> {
+) -> Result<(), FillError> {
     let next = Arc::new(AtomicU64::new(request.from));
     let end = request.from.saturating_add(request.count);
-    let mut workers: JoinSet<Result<(), String>> = JoinSet::new();
+    let mut workers: JoinSet<Result<(), FillError>> = JoinSet::new();
     for _ in 0..CONCURRENCY.min(request.count) {
         let (handle, demo, next) = (handle.clone(), Arc::clone(demo), Arc::clone(&next));
         workers.spawn(async move {
@@ -94,15 +102,12 @@ async fn create_all(
                     return Ok(());
                 }
                 let ticket = synthetic_session(number, handle.now(), &demo);
-                handle
-                    .create(ticket)
-                    .await
-                    .map_err(|error| error.to_string())?;
+                handle.create(ticket).await?;
             }
         });
     }
     while let Some(result) = workers.join_next().await {
-        result.map_err(|error| error.to_string())??;
+        result??;
     }
     Ok(())
 }
