@@ -233,7 +233,7 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
         }
         Err(error) => return request.save_failed(&error),
     };
-    request.finish_enrollment(factors, (factor, seed.is_passkey), name, has_codes)
+    request.finish_enrollment(factors, factor, seed.is_passkey, name, has_codes)
 }
 
 impl SignedInRequest {
@@ -254,7 +254,8 @@ impl SignedInRequest {
     fn finish_enrollment(
         &self,
         factors: &MfaManager,
-        (factor, is_passkey): (Factor, bool),
+        factor: Factor,
+        is_passkey: bool,
         name: String,
         has_codes: bool,
     ) -> Response {

@@ -33,7 +33,7 @@ async fn is_consent_orphaned(
     accounts: &AccountLookup,
     record: &ConsentRecord,
 ) -> Result<bool, OwnerLookupError> {
-    let lookup = check_name_ownership(accounts, (record.user.as_str(), &record.owner));
+    let lookup = check_name_ownership(accounts, &record.user, &record.owner);
     Ok(!matches!(
         lookup.await?.0,
         OwnerStatus::Same | OwnerStatus::SourceNotConfigured(_)

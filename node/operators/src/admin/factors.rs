@@ -191,7 +191,8 @@ async fn perform_reset(
     let expected_version = move_factors_of_renamed_owner(
         &admin.accounts,
         factors,
-        (user, expected_version),
+        user,
+        expected_version,
         &actor.identity,
     );
     let expected_version = expected_version.await?;

@@ -14,42 +14,45 @@ use super::{Admin, AdminError};
 use castor_audit::{Audit, AuditAction};
 use castor_user::name::unicode_forms;
 
-/// Length of a handle in hexadecimal digits: two for the shard, the others for the digest.
-const HANDLE_DIGITS: usize = 20;
+/// One byte of a handle is the shard, and the others are the start of the digest.
+const HANDLE_BYTES: usize = 10;
 
 /// Returns the handle of a ticket, which is the same on every node.
 pub fn ticket_handle(ring: &KeyRing, key: &TicketKey) -> String {
-    let digest = digest(ring.current().subkey(KeyPurpose::SessionHandle), key);
-    format!("{:02x}{:018x}", key.shard(), digest >> 8)
+    let [prefix @ .., _] = digest(ring.current().subkey(KeyPurpose::SessionHandle), key);
+    hex::encode([key.shard()]) + &hex::encode(prefix)
 }
 
 /// Returns the first 80 bits of the keyed digest.
-fn digest(secret: &[u8; 32], key: &TicketKey) -> u128 {
+fn digest(secret: &[u8; 32], key: &TicketKey) -> [u8; HANDLE_BYTES] {
     let hash = blake3::keyed_hash(secret, &key.0);
-    let first = hash.as_bytes().first_chunk().copied().unwrap_or_default();
-    u128::from_be_bytes(first) >> 48
+    hash.as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
 /// Finds the ticket with this handle. All keys of the ring are tried, because the handle may
 /// predate a key rotation.
 pub(crate) fn find_by_handle(handle: &ReplicationHandle, text: &str) -> Option<TicketKey> {
-    let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-    if text.len() != HANDLE_DIGITS || !text.bytes().all(is_digit) {
+    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return None;
     }
-    let number = u128::from_str_radix(text, 16).ok()?;
-    let (shard, short_digest) = ((number >> 72) as u8, number & ((1 << 72) - 1));
+    let mut bytes = [0; HANDLE_BYTES];
+    hex::decode_to_slice(text, &mut bytes).ok()?;
+    let [shard, prefix @ ..] = bytes;
     let (ring, store) = (handle.keyring(), handle.store());
     let secrets: Vec<&[u8; 32]> = (ring.iter())
         .map(|key| key.subkey(KeyPurpose::SessionHandle))
         .collect();
-    let search = |shard: u8, is_match: &dyn Fn(u128) -> bool| {
+    let search = |shard: u8, prefix: &[u8]| {
         let mut keys = store.keys_in(shard).into_iter();
-        keys.find(|key| secrets.iter().any(|secret| is_match(digest(secret, key))))
+        keys.find(|key| {
+            secrets
+                .iter()
+                .any(|secret| digest(secret, key).starts_with(prefix))
+        })
     };
-    search(shard, &|digest| digest >> 8 == short_digest)
+    search(shard, &prefix)
         // Nodes of release 0.1 show handles without the shard. This takes 0.1 s for a million tickets.
-        .or_else(|| (0..=u8::MAX).find_map(|shard| search(shard, &|digest| digest == number)))
+        .or_else(|| (0..=u8::MAX).find_map(|shard| search(shard, &bytes)))
 }
 
 /// Returns a superset of the sessions that match the filter, or `None` if a scan is needed.

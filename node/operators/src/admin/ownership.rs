@@ -83,15 +83,17 @@ async fn check_ownership(
     accounts: &AccountLookup,
     record: &MfaRecord,
 ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
-    check_name_ownership(accounts, (record.user.as_str(), &record.owner)).await
+    check_name_ownership(accounts, &record.user, &record.owner).await
 }
 
 /// Checks whether a name still belongs to the account `owner`. Also returns the account id of
 /// its current holder.
 pub(super) async fn check_name_ownership(
     accounts: &AccountLookup,
-    (user, owner): (&str, &str),
+    user: &UserName,
+    owner: &str,
 ) -> Result<(OwnerStatus, Option<String>), OwnerLookupError> {
+    let user = user.as_str();
     let (mut holder_id, mut current_name) = (None, None);
     for source in &accounts.sources {
         let unavailable_error = || OwnerLookupError::Unavailable(source.name());
@@ -152,7 +154,8 @@ pub(super) async fn check_name_ownership(
 pub(super) async fn move_factors_of_renamed_owner(
     accounts: &AccountLookup,
     factors: &MfaManager,
-    (user, expected_version): (&UserName, Option<&str>),
+    user: &UserName,
+    expected_version: Option<&str>,
     author: &str,
 ) -> Result<Option<String>, DocumentChangeError> {
     let unchanged = expected_version.map(str::to_owned);
@@ -227,7 +230,8 @@ async fn find_account_id(accounts: &AccountLookup, name: &str) -> Result<String,
 async fn check_old_name_unused(
     config: &LiveConfig,
     accounts: &AccountLookup,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     force: bool,
 ) -> Result<(), Box<Response>> {
     let needs_approval = config.load().factors.reset_needs_two;
@@ -420,7 +424,8 @@ pub(super) async fn move_factors(
     if let Err(response) = check_old_name_unused(
         &admin.config,
         &admin.accounts,
-        (from.as_str(), to.as_str()),
+        from.as_str(),
+        to.as_str(),
         force,
     )
     .await

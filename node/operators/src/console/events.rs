@@ -4,7 +4,7 @@ use axum::Router;
 use axum::response::Response;
 use minijinja::{Value, context};
 
-use super::overview::bar_chart_path;
+use super::overview::{PlotSize, bar_chart_path};
 use super::{Console, ConsolePage, SignedInRequest};
 use crate::admin::events::count_events;
 use castor_web::routing::get;
@@ -24,8 +24,10 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 };
 
 const PATH: &str = "/events";
-/// The height of the plot and the width of one bar.
-const PLOT_SIZE: (usize, usize) = (60, 8);
+const PLOT_SIZE: PlotSize = PlotSize {
+    height: 60,
+    column_width: 8,
+};
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new().route(&console.full_path(PATH), get(show))
@@ -63,8 +65,8 @@ async fn show(request: SignedInRequest) -> Response {
             sum => counts.histogram.iter().sum::<usize>(),
             most => counts.histogram.iter().max(),
             bars => bar_chart_path(counts.histogram.iter().copied(), PLOT_SIZE),
-            height => PLOT_SIZE.0,
-            width => PLOT_SIZE.1 * counts.histogram.len(),
+            height => PLOT_SIZE.height,
+            width => PLOT_SIZE.column_width * counts.histogram.len(),
             parts => intervals.collect::<Vec<Value>>(),
             silent => unresponsive.join(", "),
         },

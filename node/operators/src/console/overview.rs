@@ -28,8 +28,19 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
     routes,
 };
 
-/// The height of the login plot and the width of one minute in it.
-const PLOT_SIZE: (usize, usize) = (40, 4);
+/// The login plot has one bar for each minute.
+const PLOT_SIZE: PlotSize = PlotSize {
+    height: 40,
+    column_width: 4,
+};
+
+/// The dimensions of a bar chart, in SVG units.
+#[derive(Clone, Copy)]
+pub(super) struct PlotSize {
+    pub(super) height: usize,
+    /// The width of one bar and the gap after it.
+    pub(super) column_width: usize,
+}
 
 fn routes(console: &Console) -> Router<Console> {
     Router::new()
@@ -92,23 +103,22 @@ fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> 
 }
 
 /// Builds a bar chart as a single SVG path, because one element per bar would make the page large.
-/// `width` is the width of one bar.
 pub(super) fn bar_chart_path(
     counts: impl Iterator<Item = usize> + Clone,
-    (height, width): (usize, usize),
+    size: PlotSize,
 ) -> String {
+    let height = size.height;
     let max = counts.clone().max().unwrap_or_default();
     let bars = counts.enumerate().filter(|(_, count)| *count > 0);
     let bars = bars.map(|(index, count)| {
         let bar_height = (count * height).div_ceil(max.max(1));
-        let (left, bar_width) = (index * width, width - 1);
+        let (left, bar_width) = (index * size.column_width, size.column_width - 1);
         format!("M{left} {height}v-{bar_height}h{bar_width}v{bar_height}z")
     });
     bars.collect()
 }
 
 fn activity_context(activity: &SessionActivity) -> Value {
-    let (height, width) = PLOT_SIZE;
     let most = activity
         .logins_per_minute
         .iter()
@@ -121,8 +131,8 @@ fn activity_context(activity: &SessionActivity) -> Value {
         hour => activity.logins_per_minute.iter().sum::<usize>(),
         most,
         bars => bar_chart_path(activity.logins_per_minute.iter().rev().copied(), PLOT_SIZE),
-        height,
-        width => width * activity.logins_per_minute.len(),
+        height => PLOT_SIZE.height,
+        width => PLOT_SIZE.column_width * activity.logins_per_minute.len(),
     }
 }
 

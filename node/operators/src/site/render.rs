@@ -45,6 +45,7 @@ const LAYOUT_TEMPLATES: [(&str, &str); 4] = [
 
 /// Marks a flash message as an error.
 const FLASH_ERROR: &str = "refused";
+const FLASH_SUCCESS: &str = "say";
 
 /// Pairs of template name and source.
 pub(crate) type TemplateSources = &'static [(&'static str, &'static str)];
@@ -250,18 +251,19 @@ impl<S: Site> SignedInRequest<S> {
         key: &str,
         values: &[(&str, String)],
     ) -> Response {
-        self.redirect_with_flash(path, ("say", key), values)
+        self.redirect_with_flash(path, FLASH_SUCCESS, key, values)
     }
 
     /// Redirects to `path`, which then shows the message `key` as an error.
     pub(crate) fn flash_error(&self, path: &str, key: &str, values: &[(&str, String)]) -> Response {
-        self.redirect_with_flash(path, (FLASH_ERROR, key), values)
+        self.redirect_with_flash(path, FLASH_ERROR, key, values)
     }
 
     fn redirect_with_flash(
         &self,
         path: &str,
-        (kind, key): (&str, &str),
+        kind: &'static str,
+        key: &str,
         values: &[(&str, String)],
     ) -> Response {
         let mut response = self.redirect(path);
@@ -309,7 +311,7 @@ fn read_flash<S: Site>(headers: &HeaderMap) -> Option<FlashMessage> {
     let text = cookies::values(headers, &name).find(|text| !text.is_empty())?;
     let form = Form::parse(text.as_bytes()).ok()?;
     let error_key = form.single(FLASH_ERROR).ok()?;
-    let key = error_key.or(form.single("say").ok()?)?.to_owned();
+    let key = error_key.or(form.single(FLASH_SUCCESS).ok()?)?.to_owned();
     let values = form.iter();
     let values = values.map(|(name, value)| (name.to_owned(), value.to_owned()));
     Some(FlashMessage {

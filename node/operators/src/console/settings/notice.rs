@@ -106,10 +106,10 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
     let versions = param("seen");
     let mut versions = versions.split(' ');
     let changes = KEYS.iter().zip(&notice.values).map(|(key, value)| {
-        let value = match key.contains("text") {
-            true => value.clone(),
-            false if value.is_empty() => String::new(),
-            false => format!("{value}{}", notice.zone),
+        let value = if key.contains("text") || value.is_empty() {
+            value.clone()
+        } else {
+            format!("{value}{}", notice.zone)
         };
         let is_kept = !value.is_empty() && action != "remove";
         let content = is_kept.then(|| toml::Value::String(value).to_string());
