@@ -375,18 +375,7 @@ impl ServiceFields {
         if is_address
             && (!eq_ignoring_whitespace(&self.address, &before.address) || self.address.is_empty())
         {
-            let is_literal = document.contains_key("matchingStrategy");
-            let pattern = match &self.oidc {
-                _ if is_literal => Ok(self.address.clone()),
-                Some(oidc) => oidc.redirect_pattern(&self.address),
-                None if self.address.contains(is_invisible) => {
-                    Err(FormError::new("address", "hidden"))
-                }
-                None => {
-                    to_service_pattern(&self.address).ok_or(FormError::new("address", "address"))
-                }
-            };
-            match pattern {
+            match self.service_id(document.contains_key("matchingStrategy")) {
                 Ok(pattern) => drop(document.insert("serviceId".to_owned(), json!(pattern))),
                 Err(error) => errors.push(error),
             }
@@ -408,6 +397,16 @@ impl ServiceFields {
             document.insert("proxyPolicy".to_owned(), policy);
         }
         errors
+    }
+
+    /// Converts the address to the `serviceId` of the definition.
+    fn service_id(&self, is_literal: bool) -> Result<String, FormError> {
+        match &self.oidc {
+            _ if is_literal => Ok(self.address.clone()),
+            Some(oidc) => oidc.redirect_pattern(&self.address),
+            None if self.address.contains(is_invisible) => Err(FormError::new("address", "hidden")),
+            None => to_service_pattern(&self.address).ok_or(FormError::new("address", "address")),
+        }
     }
 
     fn apply_access(&self, before: &Self, document: &mut JsonObject, errors: &mut Vec<FormError>) {

@@ -9,6 +9,7 @@ use crate::admin::saml::preview_saml_response;
 use crate::console::SignedInRequest;
 use castor_api::decisions::ReleaseDecision;
 use castor_audit::AuditAction;
+use castor_proto::ids::WallMs;
 use castor_services::RegisteredService;
 use castor_services::base_url::find_shadowing;
 use castor_services::definition::{ServiceProtocol, mask_secrets};
@@ -102,41 +103,7 @@ impl TrialForm {
         let now = request.site.sso.replica.date_now();
         let names = claim_mapping(&request.site.sso.config.load().oidc);
         if protocol == ServiceProtocol::Saml {
-            let (user, entity_id) = (self.resolve_user(request, url).await, url.to_owned());
-            let (time, admin) = (request.current_time(), request.site.admin.clone());
-            let job = tokio::task::spawn_blocking(move || {
-                let account = user.as_ref().and_then(|user| user.account.as_ref());
-                let preview = account.and_then(|(account, _)| {
-                    preview_saml_response(
-                        admin.saml_preview.as_ref(),
-                        &snapshot,
-                        &entity_id,
-                        account,
-                    )
-                });
-                let mut result = dry_run::for_sp(
-                    &snapshot,
-                    &entity_id,
-                    preview.unwrap_or_default(),
-                    user,
-                    now,
-                );
-                if let Ok(service) = &result.definition {
-                    result.metadata_error =
-                        castor_metadata::check_metadata(service, &entity_id, time);
-                }
-                result
-            });
-            let Ok(result) = job.await else {
-                return self.empty_context();
-            };
-            let warning = result
-                .user
-                .as_ref()
-                .and_then(|subject| subject.warning.as_deref());
-            let problem = result.metadata_error.as_deref().or(warning);
-            return self
-                .context_with(context! { is_saml => true, problem, ..result_context(&result) });
+            return self.run_for_sp(request, snapshot, now).await;
         }
         if protocol.has_clients() {
             let user = self.resolve_user(request, url).await;
@@ -170,6 +137,44 @@ impl TrialForm {
                 .map(|result| result_context(&result))
                 .unwrap_or_default(),
         )
+    }
+
+    async fn run_for_sp(
+        &self,
+        request: &SignedInRequest,
+        snapshot: Arc<RegistrySnapshot>,
+        now: WallMs,
+    ) -> Value {
+        let url = self.url.as_str();
+        let (user, entity_id) = (self.resolve_user(request, url).await, url.to_owned());
+        let time = request.current_time();
+        let run_preview = request.site.admin.saml_preview.clone();
+        let job = tokio::task::spawn_blocking(move || {
+            let account = user.as_ref().and_then(|user| user.account.as_ref());
+            let preview = account.and_then(|(account, _)| {
+                preview_saml_response(run_preview.as_ref(), &snapshot, &entity_id, account)
+            });
+            let mut result = dry_run::for_sp(
+                &snapshot,
+                &entity_id,
+                preview.unwrap_or_default(),
+                user,
+                now,
+            );
+            if let Ok(service) = &result.definition {
+                result.metadata_error = castor_metadata::check_metadata(service, &entity_id, time);
+            }
+            result
+        });
+        let Ok(result) = job.await else {
+            return self.empty_context();
+        };
+        let warning = result
+            .user
+            .as_ref()
+            .and_then(|subject| subject.warning.as_deref());
+        let problem = result.metadata_error.as_deref().or(warning);
+        self.context_with(context! { is_saml => true, problem, ..result_context(&result) })
     }
 
     async fn resolve_user(&self, request: &SignedInRequest, url: &str) -> Option<DryRunUser> {
