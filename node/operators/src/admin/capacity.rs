@@ -51,8 +51,7 @@ pub async fn run_capacity_updates(admin: Admin) {
 /// Evaluates the size of the cluster, and updates the metrics with the result.
 pub(crate) async fn evaluate_capacity(admin: &Admin) -> Result<CapacityAdvice, AdminError> {
     let cluster = collect_usage(admin).await?;
-    let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await;
-    let advice = advice.map_err(|error| AdminError::Internal(error.to_string()))?;
+    let advice = tokio::task::spawn_blocking(move || capacity::evaluate(&cluster)).await?;
     if let Some(recorder) = &admin.recorder {
         recorder.update_metrics(&advice);
     }

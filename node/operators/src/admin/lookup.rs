@@ -90,8 +90,7 @@ pub(crate) async fn resolve_and_end_sessions(
         let ended = admin.sessions.end(&actor, &filter).await?;
         Ok((ended, filter))
     };
-    let ended = tokio::spawn(work).await;
-    ended.unwrap_or_else(|error| Err(AdminError::Internal(error.to_string())))
+    tokio::spawn(work).await?
 }
 
 pub(crate) async fn audit_session_search(

@@ -51,6 +51,8 @@ use castor_cluster::voters::VoterManager;
 use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_web::routing::{delete, get, post};
 use http::StatusCode;
+use tokio::sync::AcquireError;
+use tokio::task::JoinError;
 
 use accounts::AccountLookup;
 use castor_api::saml::ServiceProviderInfo;
@@ -139,9 +141,12 @@ pub enum AdminError {
     /// Second factors cannot be read.
     #[error(transparent)]
     UnreadableFactors(#[from] MfaReadError),
-    /// A bug. The text is meant for the log.
-    #[error("{0}")]
-    Internal(String),
+    /// A task panicked or was canceled.
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    /// The semaphore for lookups was closed, which is a bug.
+    #[error(transparent)]
+    LookupsClosed(#[from] AcquireError),
 }
 
 /// The required dependencies of [`Admin`].

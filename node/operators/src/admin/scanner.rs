@@ -53,8 +53,7 @@ impl StoreScanner {
         &self,
         work: impl FnOnce(&ReplicationHandle) -> T + Send + 'static,
     ) -> Result<T, AdminError> {
-        let permit = Arc::clone(&self.lookup_permits).acquire_owned().await;
-        let permit = permit.map_err(|error| AdminError::Internal(error.to_string()))?;
+        let permit = Arc::clone(&self.lookup_permits).acquire_owned().await?;
         self.run_blocking(permit, work).await
     }
 
@@ -68,7 +67,6 @@ impl StoreScanner {
             let _permit = permit;
             work(&handle)
         });
-        job.await
-            .map_err(|error| AdminError::Internal(error.to_string()))
+        Ok(job.await?)
     }
 }

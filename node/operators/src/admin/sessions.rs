@@ -350,8 +350,7 @@ impl SessionManager {
                 .or(revoked.err().map(|error| error.to_string()));
             Ok(ended)
         };
-        let ended = tokio::spawn(work).await;
-        ended.unwrap_or_else(|error| Err(AdminError::Internal(error.to_string())))
+        tokio::spawn(work).await?
     }
 
     async fn revoke_logins(&self, filter: &SessionFilter) -> Result<(), TicketError> {

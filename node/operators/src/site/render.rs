@@ -219,8 +219,8 @@ impl<S: Site> SignedInRequest<S> {
             AdminError::Replication(_) | AdminError::UnreadableFactors(_) => {
                 (StatusCode::SERVICE_UNAVAILABLE, "not_now")
             }
-            AdminError::Internal(error) => {
-                tracing::error!(error, "a request failed");
+            AdminError::Task(_) | AdminError::LookupsClosed(_) => {
+                tracing::error!(error = admin_error.to_string(), "a request failed");
                 (StatusCode::INTERNAL_SERVER_ERROR, "failed")
             }
         };

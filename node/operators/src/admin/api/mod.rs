@@ -41,7 +41,7 @@ impl AdminError {
             | Self::TooManyTerminations
             | Self::Replication(_)
             | Self::UnreadableFactors(_) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Task(_) | Self::LookupsClosed(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         error_response(code, self.to_string())
     }

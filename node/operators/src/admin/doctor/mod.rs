@@ -525,8 +525,7 @@ pub(crate) async fn cluster_diagnostics(
         .filter(|(_, seconds)| *seconds > 0)
         .collect();
     let diagnostics =
-        tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await;
-    let diagnostics = diagnostics.map_err(|error| AdminError::Internal(error.to_string()))?;
+        tokio::task::spawn_blocking(move || doctor.collect_diagnostics(responses)).await?;
 
     Ok(Some(ClusterDiagnostics {
         voting_delays,
