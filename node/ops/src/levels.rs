@@ -4,9 +4,11 @@
 //! line. Overrides take precedence over the configuration, and are not persisted.
 //!
 //! Legacy targets keep working: a filter for `castor_node::services` selects exactly the lines that
-//! now have the target `castor_services`. The same holds for the protocol modules of `castor_sso`.
+//! now have the target `castor_services`.
 
 use std::collections::BTreeMap;
+
+use crate::log_targets;
 
 /// The maximum number of targets with an override.
 pub const MAX_OVERRIDES: usize = 64;
@@ -16,49 +18,6 @@ pub const LEVELS: [&str; 6] = ["OFF", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"]
 
 /// The targets that are always listed. `castor_node` stands for the whole server.
 const ALWAYS_LISTED: [&str; 3] = ["castor_node", "castor_proto", "castor_replication"];
-
-/// The prefix of legacy targets.
-const LEGACY_CRATE: &str = "castor_node";
-
-/// Maps the legacy modules of `castor_node` to their current targets.
-const LEGACY_MODULES: [(&str, &str); 29] = [
-    ("account", "castor_operators::account"),
-    ("actuator", "castor_operators::actuator"),
-    ("admin", "castor_operators::admin"),
-    ("app", "castor_node::app"),
-    ("authn", "castor_authn"),
-    ("cas", "castor_sso::cas"),
-    ("cli", "castor_commands"),
-    ("cli::demo", "castor_demo"),
-    ("cli::serve", "castor_node::serve"),
-    ("config", "castor_config"),
-    ("console", "castor_operators::console"),
-    ("documents", "castor_cluster::documents"),
-    ("factors", "castor_sso::factors"),
-    ("keys", "castor_cluster::keys"),
-    ("mail", "castor_sso::mail"),
-    ("ops", "castor_ops"),
-    ("outbound", "castor_ops::outbound"),
-    ("questions", "castor_cluster::questions"),
-    ("routes", "castor_node::routes"),
-    ("saml", "castor_sso::saml"),
-    ("saml::providers", "castor_metadata"),
-    ("server", "castor_ops::server"),
-    ("services", "castor_services"),
-    ("site", "castor_operators::site"),
-    ("slo", "castor_sso::slo"),
-    ("snapshot", "castor_cluster::snapshot"),
-    ("sso", "castor_sso::sign_in"),
-    ("tickets", "castor_cluster::tickets"),
-    ("web", "castor_web"),
-];
-
-/// Maps the legacy protocol modules of `castor_sso` to their crates.
-const MOVED_PROTOCOLS: [(&str, &str); 3] = [
-    ("castor_sso::cas", "castor_cas"),
-    ("castor_sso::oidc", "castor_oidc_provider"),
-    ("castor_sso::saml", "castor_saml_idp"),
-];
 
 /// Too many targets have an override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,42 +62,18 @@ pub fn is_target(text: &str) -> bool {
     text.len() <= 128 && text.split("::").all(part)
 }
 
-/// Returns the current target for a legacy target in `castor_node`.
-fn resolve_legacy_module(target: &str) -> Option<String> {
-    let path = target.strip_prefix(LEGACY_CRATE)?.strip_prefix("::")?;
-    let rest = |module: &str| {
-        let rest = path.strip_prefix(module)?;
-        (rest.is_empty() || rest.starts_with("::")).then_some(rest)
-    };
-    let modules = LEGACY_MODULES.iter().rev();
-    // Search in reverse, because submodules follow their parent in the list.
-    let mut candidates =
-        modules.filter_map(|(module, current)| Some(format!("{current}{}", rest(module)?)));
-    candidates.next()
-}
-
-/// Returns the current target for a legacy protocol target in `castor_sso`.
-fn resolve_moved_protocol(target: &str) -> Option<String> {
-    MOVED_PROTOCOLS.iter().find_map(|(module, current)| {
-        let rest = target.strip_prefix(module)?;
-        (rest.is_empty() || rest.starts_with("::")).then(|| format!("{current}{rest}"))
-    })
-}
-
-/// Returns the most specific entry that matches `target`, with its level.
-fn longest_match<'a>(
-    explicit: &'a BTreeMap<Option<String>, &'static str>,
+/// Returns the level of the most specific entry that matches `target`.
+fn find_level(
+    levels: &BTreeMap<Option<String>, &'static str>,
     target: Option<&str>,
-) -> Option<(Option<&'a str>, &'static str)> {
-    let matching = explicit
-        .iter()
-        .filter(|(prefix, _)| match (prefix, target) {
-            (None, _) => true,
-            (Some(prefix), Some(target)) => target.starts_with(prefix.as_str()),
-            (Some(_), None) => false,
-        });
+) -> &'static str {
+    let matching = levels.iter().filter(|(prefix, _)| match (prefix, target) {
+        (None, _) => true,
+        (Some(prefix), Some(target)) => target.starts_with(prefix.as_str()),
+        (Some(_), None) => false,
+    });
     let best = matching.max_by_key(|(prefix, _)| prefix.as_ref().map_or(0, String::len));
-    best.map(|(prefix, level)| (prefix.as_deref(), *level))
+    best.map_or("OFF", |(_, level)| *level)
 }
 
 impl LogLevels {
@@ -198,46 +133,30 @@ impl LogLevels {
 
     /// Returns the explicit levels, and those that they imply for moved modules.
     fn effective_levels(&self) -> BTreeMap<Option<String>, &'static str> {
-        let (explicit, inherited) = (self.explicit_levels(), self.with_legacy_modules());
-        let mut result = inherited.clone();
-        let modules = MOVED_PROTOCOLS.iter().map(|(module, _)| *module);
-        for target in modules.chain(inherited.keys().flatten().map(String::as_str)) {
-            if let Some(current) = resolve_moved_protocol(target)
-                && longest_match(&explicit, Some(&current)).is_none_or(|(name, _)| name.is_none())
-                && let Some((Some(_), level)) = longest_match(&inherited, Some(target))
-            {
-                result.insert(Some(current), level);
-            }
-        }
-        result
-    }
-
-    /// Returns the explicit levels, and those implied by legacy targets in `castor_node`.
-    fn with_legacy_modules(&self) -> BTreeMap<Option<String>, &'static str> {
         let explicit = self.explicit_levels();
-        let names = explicit.keys().flatten();
-        let legacy: Vec<String> = names
-            .filter(|target| target.starts_with(LEGACY_CRATE))
-            .cloned()
-            .collect();
-        if legacy.is_empty() {
-            return explicit;
-        }
-        let modules = LEGACY_MODULES
-            .iter()
-            .map(|(module, _)| format!("{LEGACY_CRATE}::{module}"));
-        let mut result = BTreeMap::new();
-        for target in modules.chain(legacy) {
-            // A level for the current target takes precedence over one for its legacy name.
-            if let Some(current) = resolve_legacy_module(&target)
-                && longest_match(&explicit, Some(&current)).is_none_or(|(names, _)| names.is_none())
-                && let Some((_, level)) = longest_match(&explicit, Some(&target))
-            {
-                result.insert(Some(current), level);
+        let mut levels = explicit.clone();
+        for moves in log_targets::MOVES {
+            let before = levels.clone();
+            // Sorted, so that a module gets its level before its submodules are compared with it.
+            let old_names: BTreeMap<String, &str> = moves
+                .iter()
+                .map(|(old, _)| *old)
+                .chain(before.keys().flatten().map(String::as_str))
+                .filter_map(|old| Some((log_targets::apply_moves(moves, old)?, old)))
+                .collect();
+            for (new, old) in old_names {
+                // A filter for the new name takes precedence over one for the old name.
+                let has_own_filter = explicit
+                    .keys()
+                    .flatten()
+                    .any(|filter| new.starts_with(filter) && !old.starts_with(filter));
+                let level = find_level(&before, Some(old));
+                if !has_own_filter && level != find_level(&levels, Some(&new)) {
+                    levels.insert(Some(new), level);
+                }
             }
         }
-        result.extend(explicit);
-        result
+        levels
     }
 
     /// Returns the levels set by the configuration or an override. Span and field filters are
@@ -247,7 +166,9 @@ impl LogLevels {
         for part in self.configured.split(',') {
             let (target, name) = match part.trim().rsplit_once('=') {
                 Some((target, name)) => (Some(target.trim()), name.trim()),
-                None => (None, part.trim()),
+                None if parse_level(part.trim()).is_some() => (None, part.trim()),
+                // A target without a level enables all levels.
+                None => (Some(part.trim()), "TRACE"),
             };
             if let Some(level) = parse_level(name)
                 && target.is_none_or(is_target)
@@ -261,16 +182,14 @@ impl LogLevels {
 
     /// Returns the level of a target, or the default level for `None`.
     pub fn level_for(&self, target: Option<&str>) -> TargetLevel {
-        let current = target.and_then(resolve_legacy_module);
-        let resolved = self.effective_levels();
-        let best = longest_match(&resolved, current.as_deref().or(target));
+        let current = target.map(log_targets::resolve);
         TargetLevel {
             target: target.map(str::to_owned),
             explicit: self
                 .explicit_levels()
                 .get(&target.map(str::to_owned))
                 .copied(),
-            effective: best.map_or("OFF", |(_, level)| level),
+            effective: find_level(&self.effective_levels(), current.as_deref()),
         }
     }
 
@@ -317,18 +236,57 @@ mod tests {
 
     #[test]
     fn legacy_filter_selects_only_its_module() {
-        for (module, current) in LEGACY_MODULES {
-            let levels = LogLevels::new(&format!("warn,castor_node::{module}=debug"));
-            assert_eq!(
-                effective(&levels, &format!("castor_node::{module}")),
-                "DEBUG"
-            );
-            assert_eq!(effective(&levels, &format!("{current}::x")), "DEBUG");
-            for (other, current) in LEGACY_MODULES {
-                let is_part = other == module || other.starts_with(&format!("{module}::"));
-                let expected = if is_part { "DEBUG" } else { "WARN" };
-                assert_eq!(effective(&levels, current), expected, "{module}: {other}");
+        for moves in log_targets::MOVES {
+            for (module, _) in moves {
+                let levels = LogLevels::new(&format!("warn,{module}=debug"));
+                for (old, new) in moves {
+                    let expected = if old.starts_with(module) {
+                        "DEBUG"
+                    } else {
+                        "WARN"
+                    };
+                    assert_eq!(effective(&levels, old), expected, "{module}: {old}");
+                    assert_eq!(
+                        effective(&levels, &format!("{new}::x")),
+                        expected,
+                        "{module}: {new}"
+                    );
+                }
             }
+        }
+    }
+
+    #[test]
+    fn legacy_filter_follows_every_move() {
+        for (filter, target, level) in [
+            (
+                "warn,castor_node::server=debug",
+                "castor_server::serve",
+                "DEBUG",
+            ),
+            (
+                "warn,castor_node::ops=debug",
+                "castor_audit::writer",
+                "DEBUG",
+            ),
+            ("warn,castor_node::ops=debug", "castor_server", "WARN"),
+            ("castor_ops", "castor_outbound", "TRACE"),
+            (
+                "castor_ops=debug,castor_audit=error",
+                "castor_audit",
+                "ERROR",
+            ),
+            (
+                "castor_sso=warn,castor_sso::factors::guesses=debug",
+                "castor_sso::factors::lockout",
+                "DEBUG",
+            ),
+        ] {
+            assert_eq!(
+                effective(&LogLevels::new(filter), target),
+                level,
+                "{filter}"
+            );
         }
     }
 

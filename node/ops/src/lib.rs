@@ -9,6 +9,7 @@ pub mod levels;
 pub mod lifecycle;
 mod log_fields;
 pub mod log_queue;
+mod log_targets;
 pub mod logging;
 pub mod metrics;
 pub mod reload;

@@ -52,7 +52,8 @@ pub struct Logging {
 ///
 /// Fails if logging is already started, or the level is invalid.
 pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
-    let (filter, handle) = reload::Layer::new(parse_filter(&config.level.0)?);
+    let levels = LogLevels::new(&config.level.0);
+    let (filter, handle) = reload::Layer::new(parse_filter(&levels.directives())?);
     let queue = LogQueue::start(std::io::stderr())?;
     let output = format_layer(config.format, JournalWriter::detect(queue.clone()));
     tracing_subscriber::registry()
@@ -62,7 +63,7 @@ pub fn start(config: &LogConfig) -> Result<Logging, LoggingError> {
         .map_err(|_| LoggingError::AlreadyInitialized)?;
     Ok(Logging {
         filter: handle,
-        levels: Arc::new(Mutex::new(LogLevels::new(&config.level.0))),
+        levels: Arc::new(Mutex::new(levels)),
         queue,
     })
 }

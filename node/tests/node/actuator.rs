@@ -109,3 +109,13 @@ fn log_level_override_lasts_until_setting_changes() {
     });
     assert!(audit_log.contains("LOG_LEVEL_CHANGED"), "{audit_log}");
 }
+
+#[test]
+fn legacy_log_target_applies_from_startup() {
+    let dir = ClusterDir::new();
+    let filter = "log.level=info,castor_node::sso=debug";
+    let node = dir.node("cas1").set(filter).start();
+    node.wait_ready();
+    assert_eq!(get(&node.http, "/cas/login").0, 200);
+    node.wait_until("logged", || node.log().contains("\"answered\""));
+}
