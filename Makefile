@@ -118,7 +118,7 @@ advisories: ## known vulnerabilities of dependencies; fetches the RustSec databa
 .PHONY: lints
 lints:
 	@.ci/install-tools lints
-	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*) node/tests/kubernetes/cluster.sh node/package/compose/update
+	shellcheck --severity=warning $$(grep -l -d skip '^#!/usr/bin/env bash' .ci/* loadtest/scripts/* node/package/*) node/tests/kubernetes/cluster.sh node/package/compose/update
 	pyflakes3 node/tests/kubernetes
 	mypy --strict --cache-dir $(TARGET)/mypy node/tests/kubernetes
 	.ci/chart
@@ -192,7 +192,7 @@ upgrade-dose:
 refill: ## nodes of a demo with 1,000,000 sessions are killed under load, and must be full and ready again in 5 s
 	@.ci/install-tools demo
 	$(RELEASE)
-	@.ci/alone .ci/refill
+	@.ci/alone loadtest/scripts/refill
 
 .PHONY: races
 races: ## what threads share, under 6,000 schedules a check; kills every mutant
@@ -209,17 +209,17 @@ fuzz: ## libFuzzer on every decoder: FUZZ_SECONDS=20 each, FUZZ_ONLY="form frame
 
 .PHONY: bench
 bench: ## micro-benchmarks: wire, engine, memory, rendering, finding definitions; then what else there is to measure with
-	@CARGO="$(CARGO)" .ci/bench
+	@CARGO="$(CARGO)" loadtest/scripts/bench
 
 .PHONY: bench-count
 bench-count: ## instructions, allocations and clock readings for a ticket and its validation, under callgrind; 3 minutes
 	@.ci/install-tools count
 	$(RELEASE)
-	@.ci/alone .ci/bench-count
+	@.ci/alone loadtest/scripts/bench-count
 
 .PHONY: bench-redis
 bench-redis: ## acknowledged sessions and filling an empty node, beside Redis with two replicas in the same run
-	@CARGO="$(CARGO)" .ci/bench-redis
+	@CARGO="$(CARGO)" loadtest/scripts/bench-redis
 
 .PHONY: bench-federation
 bench-federation: ## time and memory that the metadata of a federation with 12,000 entities takes
@@ -229,13 +229,13 @@ bench-federation: ## time and memory that the metadata of a federation with 12,0
 bench-cluster: ## three nodes behind nginx against the ceiling of the same nginx, logins, and one node alone; 3 minutes
 	@.ci/install-tools demo
 	$(RELEASE)
-	@.ci/bench-cluster
+	@loadtest/scripts/bench-cluster
 
 .PHONY: bench-apereo
 bench-apereo: ## three nodes beside three of Apereo CAS with Hazelcast; 10 minutes, BENCH_WARM=300 seconds of them to warm it up
 	@.ci/install-tools apereo
 	$(RELEASE)
-	@.ci/alone .ci/bench-apereo
+	@.ci/alone loadtest/scripts/bench-apereo
 
 .PHONY: bench-growth
 bench-growth: ## what the same load costs clusters of 1, 3, 5 and 9 nodes on this machine; 5 minutes
@@ -255,10 +255,10 @@ screenshots: install-tools ## takes the manual's pictures of the login page and 
 .PHONY: package
 package: book ## archive, .deb, .rpm and container image of a plain build, in target/package
 	$(RELEASE)
-	@BOOK=$(TARGET)/book .ci/build-packages $(TARGET)/release
+	@BOOK=$(TARGET)/book node/package/build-packages $(TARGET)/release
 
 .PHONY: package-profiled
 package-profiled: book ## the same for a release, built by a profile of itself under load: faster, and takes three quarters of an hour
 	@.ci/install-tools profiled
-	CASTOR_REVISION=$(REVISION) CARGO="$(CARGO)" .ci/portable .ci/profiled
-	@BOOK=$(TARGET)/book .ci/build-packages $(TARGET)/profiled/release
+	CASTOR_REVISION=$(REVISION) CARGO="$(CARGO)" .ci/portable node/package/profiled
+	@BOOK=$(TARGET)/book node/package/build-packages $(TARGET)/profiled/release

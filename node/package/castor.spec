@@ -1,4 +1,4 @@
-# Packs the folder `root`, which .ci/build-packages fills; nothing is built here.
+# Packs the folder `root`, which node/package/build-packages fills; nothing is built here.
 Name: castor
 Version: %{version}
 Release: 1

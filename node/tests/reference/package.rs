@@ -1,4 +1,4 @@
-//! Checks the links between pages in an unpacked release, for which `.ci/build-packages` copies
+//! Checks the links between pages in an unpacked release, for which `node/package/build-packages` copies
 //! only part of the repository.
 
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use crate::{read, read_pages};
 
 /// Returns the repository paths that the package contains.
 fn packaged_paths() -> Vec<String> {
-    let script = read(".ci/build-packages").replace("\\\n", " ");
+    let script = read("node/package/build-packages").replace("\\\n", " ");
     let copies = script
         .lines()
         .filter(|line| line.trim().starts_with("cp -r --parents "));
@@ -59,6 +59,6 @@ fn links_resolve_within_package() {
     }
     assert!(
         missing.is_empty(),
-        ".ci/build-packages does not copy {missing:#?}"
+        "node/package/build-packages does not copy {missing:#?}"
     );
 }

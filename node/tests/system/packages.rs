@@ -1,4 +1,4 @@
-//! Tests that `.ci/build-packages` is reproducible. `first_cluster` tests the installation of the
+//! Tests that `node/package/build-packages` is reproducible. `first_cluster` tests the installation of the
 //! .deb.
 
 use std::os::unix::fs::PermissionsExt as _;
@@ -27,7 +27,7 @@ fn packages_do_not_depend_on_umask_or_time_zone() {
         std::fs::write(&program, wrapper).expect("written");
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("set");
     }
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.ci/build-packages");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("package/build-packages");
     let pack = |out: &str, umask: &str, zone: &str| {
         let line = format!("umask {umask} && exec \"$@\"");
         run_for_stdout(

@@ -16,7 +16,7 @@ grep -q "^tar -xzf $archive.tar.gz" "$docs/first-cluster.md"
 mkdir built
 strip -o built/castor "$castor"
 ln -s /bin/true built/castor-loadtest
-PACK_LEVEL=1 "$docs/../../.ci/build-packages" built packed >/dev/null
+PACK_LEVEL=1 "$docs/../../node/package/build-packages" built packed >/dev/null
 cp "packed/$archive.tar.gz" desk
 
 failed() {

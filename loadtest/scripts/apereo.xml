@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- What `.ci/bench-apereo` fetches: Apereo CAS and its Hazelcast ticket registry, into ${folder}/WEB-INF/lib. -->
+<!-- What `loadtest/scripts/bench-apereo` fetches: Apereo CAS and its Hazelcast ticket registry, into ${folder}/WEB-INF/lib. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>castor</groupId>
