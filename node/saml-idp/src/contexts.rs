@@ -99,7 +99,7 @@ fn matching_contexts(requested: &RequestedAuthnContext) -> Vec<&'static AuthnCon
                 .filter(|context| context.strength > weakest)
                 .collect()
         }
-        // As strong as possible. `CONTEXTS` begins with the strongest.
+        // As strong as possible. `AUTHN_CONTEXTS` begins with the strongest.
         ContextComparison::Maximum => {
             let weaker = AUTHN_CONTEXTS.iter();
             weaker

@@ -2,6 +2,7 @@
 //! unknown metrics.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use crate::metrics;
 use crate::source::{Repository, SourceFile};
@@ -22,6 +23,22 @@ pub(crate) fn check_links(repository: &Repository) -> Vec<String> {
         }
     }
     assert!(count > 0, "no link found in any page");
+    findings
+}
+
+/// Finds Rust files that a page names but that do not exist. A page may give only the end of a path.
+pub(crate) fn check_source_paths(repository: &Repository) -> Vec<String> {
+    let sources = repository.files(|f| f.path.ends_with(".rs"));
+    let mut findings = Vec::new();
+    for page in pages(repository) {
+        let is_path = |code: &&str| code.ends_with(".rs") && !code.contains([' ', '*', '<']);
+        for path in page.text.split('`').filter(is_path) {
+            let suffix = path.trim_start_matches("../");
+            if !sources.iter().any(|f| Path::new(&f.path).ends_with(suffix)) {
+                findings.push(format!("{}: {path} does not exist", page.path));
+            }
+        }
+    }
     findings
 }
 

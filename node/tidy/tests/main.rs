@@ -95,6 +95,12 @@ fn doc_links_resolve() {
 }
 
 #[test]
+fn source_files_named_in_docs_exist() {
+    let repository = Repository::open();
+    assert_no_findings("source paths", &docs::check_source_paths(&repository));
+}
+
+#[test]
 fn every_doc_page_is_linked() {
     let repository = Repository::open();
     assert_no_findings("orphan pages", &docs::check_orphans(&repository));

@@ -108,7 +108,10 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<SourceFile>) {
             .to_string_lossy()
             .into_owned();
         let folder = directory.file_name().unwrap_or_default();
-        let script = folder == ".ci" || name == "Makefile";
+        let script = [".ci", "scripts", "package"]
+            .iter()
+            .any(|scripts| folder == *scripts)
+            || name == "Makefile";
         if !script && !TEXT_EXTENSIONS.contains(&extension.as_str()) {
             continue;
         }

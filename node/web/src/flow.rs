@@ -28,7 +28,7 @@ pub struct FlowState {
     pub renew: bool,
     /// The parameter `method`, as received.
     pub method: Option<String>,
-    /// Fields of later releases. Add only those that `Store::may_write` of the engine allows.
+    /// Fields of later releases. Add only those that `TicketStore::check_writable` of the engine allows.
     pub fields: Fields,
 }
 
