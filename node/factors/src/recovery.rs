@@ -147,7 +147,7 @@ mod tests {
     fn codes_are_never_printed() {
         let code = &codes()[0];
         let printed = format!("{code:?} {:?} {:?}", code.text(), code.hash(KEY));
-        assert_eq!(printed, "Code SecretText CodeHash");
+        assert_eq!(printed, "RecoveryCode SecretText CodeHash");
     }
 
     proptest::proptest! {

@@ -384,7 +384,7 @@ mod tests {
         let token: HardwareToken = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&token).unwrap(), text);
         assert_eq!(code_at(&token, 59), "287082");
-        assert_eq!(format!("{token:?}"), "Token");
+        assert_eq!(format!("{token:?}"), "HardwareToken");
         let clock: TokenClock =
             serde_json::from_str(r#"{"last":7,"ahead":-2,"far":[9,-5]}"#).unwrap();
         assert_eq!((clock.last_step, clock.drift), (Some(7), -2));

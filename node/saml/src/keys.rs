@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn debug_omits_private_key() {
         let debug = format!("{:?}", idp_credential());
-        assert!(debug.starts_with("Credential { certificate: Certificate { kind: Rsa"));
+        assert!(debug.starts_with("SamlCredential { certificate: Certificate { kind: Rsa"));
         assert!(debug.len() < 250, "{debug}");
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use key::{Key, Signer, USER_PRESENT, USER_VERIFIED};
+use key::{Signer, SoftAuthenticator, USER_PRESENT, USER_VERIFIED};
 use serde_json::{Value, json};
 
 use crate::pages::{assert_fits, save_screenshot, wait_for_url};
@@ -139,7 +139,7 @@ fn form_fields(page: &BufferedResponse, action: &str) -> Vec<(String, String)> {
 }
 
 /// Registers a passkey for the demo user.
-fn register_passkey(demo: &DemoCluster) -> Key {
+fn register_passkey(demo: &DemoCluster) -> SoftAuthenticator {
     let (mut jane, front) = (demo.client(), &demo.cluster.front);
     let origin = front.trim_end_matches("/cas");
     jane.log_in(&demo.cluster, front, APP);
@@ -167,12 +167,12 @@ fn register_passkey(demo: &DemoCluster) -> Key {
     let text = unescape_html(between(&prompt, "data-options=\"", "\""));
     let options: Value = serde_json::from_str(&text).expect("JSON");
     let handle = URL_SAFE_NO_PAD.decode(options["user"]["id"].as_str().expect("a handle"));
-    let key = Key {
+    let key = SoftAuthenticator {
         user_handle: handle.ok(),
         rp_id: options["rp"]["id"].as_str().expect("a host").to_owned(),
         flags: USER_PRESENT | USER_VERIFIED,
         client_data: json!({"origin": origin}),
-        ..Key::new(Signer::es256())
+        ..SoftAuthenticator::new(Signer::es256())
     };
     let mut fields = form_fields(&prompt, "/key-confirm");
     fields.retain(|(name, _)| name != "answer");
@@ -183,7 +183,11 @@ fn register_passkey(demo: &DemoCluster) -> Key {
 }
 
 /// Loads a node's login form and adds the key's assertion to its fields.
-fn signed_login_form(demo: &DemoCluster, index: usize, key: &Key) -> Vec<(String, String)> {
+fn signed_login_form(
+    demo: &DemoCluster,
+    index: usize,
+    key: &SoftAuthenticator,
+) -> Vec<(String, String)> {
     let page = demo
         .client()
         .get(&login_url(&demo.cluster.nodes[index].url, APP));

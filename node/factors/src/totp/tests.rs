@@ -187,7 +187,7 @@ fn longest_uri_fits_into_a_qr_code() {
 fn secrets_are_never_printed() {
     let secret = secret();
     let printed = format!("{:?} {:?} {:?}", secret, secret.base32(), secret.code(1));
-    assert_eq!(printed, "Secret SecretText SecretText");
+    assert_eq!(printed, "TotpSecret SecretText SecretText");
 }
 
 proptest::proptest! {

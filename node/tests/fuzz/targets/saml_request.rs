@@ -12,7 +12,6 @@ pub fn saml_request(bytes: &[u8]) {
     let id = request.id.as_deref().unwrap_or_default();
     // The id is echoed in the response, so it must be short.
     assert!(id.len() <= 256 && request.artifact.len() <= bytes.len());
-    // The text of an unknown entity must not become part of the artifact.
     assert!(!request.artifact.is_empty());
     let _ = format!("{request:?}");
 }

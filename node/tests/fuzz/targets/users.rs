@@ -35,8 +35,8 @@ fn check_users(users: &UsersFile) {
     for name in users.names() {
         let (principal, hash) = users.get(name).expect("named by the file");
         assert_eq!(principal.name.as_str(), name);
-        let entered_name = PasswordCredential::new(name, "x")
-            .map(|entered_name| entered_name.username().to_owned());
+        let entered_name =
+            PasswordCredential::new(name, "x").map(|credential| credential.username().to_owned());
         assert_eq!(
             entered_name.as_deref(),
             Ok(name),

@@ -387,7 +387,7 @@ async fn login_of_another_user_triggers_single_logout() {
     ];
     browser.post(router, "/cas/login", &fields).await;
     cluster
-        .wait_until("told", || app.requests().len() == 1)
+        .wait_until("the service is notified", || app.requests().len() == 1)
         .await;
     let request = &app.requests()[0];
     assert_eq!(element_text(request, "samlp:SessionIndex"), first);
@@ -535,7 +535,7 @@ async fn session_expiry_is_notified_by_one_node() {
     };
     let ticket = cluster.nodes[1].handle.issue(ticket).await.unwrap();
     cluster
-        .wait_until("told", || app.requests().len() == 1)
+        .wait_until("the service is notified", || app.requests().len() == 1)
         .await;
     let request = &app.requests()[0];
     assert_eq!(
@@ -568,7 +568,7 @@ async fn service_visited_during_partition_is_notified_after_heal() {
         cluster.net.heal(&a.member, &other.member);
     }
     cluster
-        .wait_until("told", || app.requests().len() == 1)
+        .wait_until("the service is notified", || app.requests().len() == 1)
         .await;
     let request = &app.requests()[0];
     assert_eq!(element_text(request, "samlp:SessionIndex"), ticket);

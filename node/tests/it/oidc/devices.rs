@@ -178,7 +178,7 @@ async fn only_one_concurrent_approval_succeeds() {
     let responses: [TestResponse; 3] = responses.into();
     let successes = responses
         .iter()
-        .filter(|first| first.status == StatusCode::OK);
+        .filter(|response| response.status == StatusCode::OK);
     assert_eq!(successes.count(), 1, "{responses:?}");
     expect_success(&fixture.poll_token(1, &authorization).await);
     assert_oauth_error(
