@@ -21,4 +21,4 @@ pub use sqlite::{FORMAT_VERSION, SqliteDisk};
 pub use stamp::VersionStamp;
 pub use store::{DocumentStore, SharedVersions, WriteResult};
 pub use version::{DocumentId, DocumentVersion, InvalidVersionError, MAX_VERSION_BYTES};
-pub use versions::{DocumentDigests, HistoryLimit, JoinOutcome, VersionSet};
+pub use versions::{HistoryLimit, JoinOutcome, VersionSet};

@@ -26,9 +26,6 @@ pub enum JoinOutcome {
     },
 }
 
-/// The documents in which two nodes differ, with the other node's digests.
-pub type DocumentDigests = Vec<(DocumentId, u128)>;
-
 /// The versions of all documents, each history sorted from oldest to latest.
 #[derive(Clone, Debug)]
 pub struct VersionSet {

@@ -35,6 +35,8 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the lanes may take to flush before a renewal. It is shorter than the peer's handover
 /// timeout.
 const RENEWAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// A renewal dials again if the flush took longer than this.
+const REDIAL_AFTER: Duration = Duration::from_millis(500);
 
 /// How a connection ended.
 enum ConnectionEnd {
@@ -263,7 +265,7 @@ async fn renew(
     }
     let started_at = clock::instant();
     let flushed = lanes.finish(RENEWAL_FLUSH_TIMEOUT).await;
-    if started_at.elapsed() > SHUTDOWN_FLUSH_TIMEOUT {
+    if started_at.elapsed() > REDIAL_AFTER {
         // By now the peer may have stopped waiting for the hello.
         dialed = hello::connect(shared, address).await;
     }

@@ -115,39 +115,39 @@ mod checked {
                 .unwrap_or_else(|poisoned| poisoned.into_inner())
         }
 
-        pub(crate) fn read<R>(&self, key: &TicketKey, look: impl FnOnce(&V) -> R) -> Option<R> {
-            self.lock().get(key).map(look)
+        pub(crate) fn read<R>(&self, key: &TicketKey, inspect: impl FnOnce(&V) -> R) -> Option<R> {
+            self.lock().get(key).map(inspect)
         }
 
         pub(crate) fn upsert<R>(
             &self,
             key: TicketKey,
-            fresh: impl FnOnce() -> V,
+            create: impl FnOnce() -> V,
             change: impl FnOnce(&mut V, bool) -> R,
         ) -> R {
             let mut entries = self.lock();
             let inserted = !entries.contains_key(&key);
-            upsert(entries.entry(key).or_insert_with(fresh), inserted)
+            change(entries.entry(key).or_insert_with(create), inserted)
         }
 
         pub(crate) fn remove_if(
             &self,
             key: &TicketKey,
-            right: impl FnOnce(&V) -> bool,
+            predicate: impl FnOnce(&V) -> bool,
         ) -> Option<V> {
             let mut entries = self.lock();
             entries
                 .get(key)
-                .is_some_and(right)
+                .is_some_and(predicate)
                 .then(|| entries.remove(key))
                 .flatten()
         }
 
-        pub(crate) fn map_all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
+        pub(crate) fn map_all<R>(&self, inspect: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
             let entries = self.lock();
             entries
                 .iter()
-                .map(|(key, value)| look(key, value))
+                .map(|(key, value)| inspect(key, value))
                 .collect()
         }
     }
@@ -157,12 +157,12 @@ mod checked {
     pub(crate) struct Lock<V>(RwLock<V>);
 
     impl<V> Lock<V> {
-        pub(crate) fn read<R>(&self, look: impl FnOnce(&V) -> R) -> R {
-            look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        pub(crate) fn read<R>(&self, inspect: impl FnOnce(&V) -> R) -> R {
+            inspect(&self.0.read().unwrap_or_else(PoisonError::into_inner))
         }
 
         pub(crate) fn write<R>(&self, change: impl FnOnce(&mut V) -> R) -> R {
-            upsert(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+            change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
         }
     }
 }
