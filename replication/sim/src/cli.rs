@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use castor_mutants::Mutant;
 use clap::{Parser, Subcommand};
 
 use crate::parallel::{self, BatchLimits};
@@ -60,8 +61,8 @@ struct Cli {
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=MAX_JOBS as i64))]
     jobs: Option<u16>,
     /// Plants this defect in every engine of the run
-    #[arg(long, value_name = "NAME", requires = "seed")]
-    mutant: Option<String>,
+    #[arg(long, value_name = "NAME", requires = "seed", value_parser = parse_mutant)]
+    mutant: Option<Mutant>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -144,9 +145,14 @@ fn run_one(cli: &Cli, seed: u64) -> ExitCode {
     exit_code(passed)
 }
 
+fn parse_mutant(name: &str) -> std::io::Result<Mutant> {
+    crate::mutants::by_name(name)
+        .ok_or_else(|| std::io::Error::other("no such defect; see replication/sim/mutants.txt"))
+}
+
 fn run_seed(cli: &Cli, seed: u64, trace: SimTrace) -> SeedOutcome {
-    match &cli.mutant {
-        Some(name) => crate::mutants::run_named(name, seed, trace),
+    match cli.mutant {
+        Some(mutant) => crate::mutants::run_mutant(mutant, seed, trace),
         None => run::run(seed, trace),
     }
 }

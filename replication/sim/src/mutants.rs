@@ -29,7 +29,7 @@ struct MutantCase {
     seed: Option<u64>,
 }
 
-fn by_name(name: &str) -> Option<Mutant> {
+pub(crate) fn by_name(name: &str) -> Option<Mutant> {
     let mut all = Mutant::ALL.iter().copied();
     all.find(|mutant| mutant.name == name)
 }
@@ -53,13 +53,10 @@ fn find_case(mutant: Mutant) -> Option<MutantCase> {
     lines.find(|case| case.mutant == mutant)
 }
 
-/// Runs a seed with a defect in every engine; without one if there is none of this name.
-pub(crate) fn run_named(name: &str, seed: u64, trace: SimTrace) -> SeedOutcome {
-    let mutant = by_name(name);
-    let stop_on = mutant
-        .and_then(find_case)
-        .map(|case| StopOn::Invariant(case.invariant));
-    run_with(mutant, seed, trace, stop_on.unwrap_or_default())
+/// Runs a seed with a defect in every engine.
+pub(crate) fn run_mutant(mutant: Mutant, seed: u64, trace: SimTrace) -> SeedOutcome {
+    let stop_on = find_case(mutant).map(|case| StopOn::Invariant(case.invariant));
+    run_with(Some(mutant), seed, trace, stop_on.unwrap_or_default())
 }
 
 fn run_with(mutant: Option<Mutant>, seed: u64, trace: SimTrace, stop_on: StopOn) -> SeedOutcome {

@@ -43,7 +43,7 @@ fn gossip_marks_a_peer_absent_while_its_link_is_up() {
         assert!(gone.link && !gone.present, "seed {seed}: {gone:?}");
         world.run_for(500 * MS);
         assert!(!peer_status(&world, 0, 1).present, "seed {seed}");
-        world.run_until("it is a member again", |w| peer_status(w, 0, 2).present);
+        world.run_until("node 1 is present again", |w| peer_status(w, 0, 1).present);
     }
 }
 
