@@ -120,7 +120,7 @@ pub(super) async fn log_in<'a>(
             )))
         }
         NavigationEnd::Ticket(_) => Err(UnhealthyError(format!(
-            "{base_url} issues no ticket for a service"
+            "{base_url} issued a ticket although no service was given"
         ))),
     }
 }

@@ -126,7 +126,7 @@ pub(super) const RULES: &[(&str, ImportRule)] = &[
     (
         "cas.authn.jdbc.*",
         ImportRule::Unsupported(
-            "only cas.authn.jdbc.query is imported: write a query for [[authn.sql]], as in docs/operating/passwords.md",
+            "only cas.authn.jdbc.query and cas.authn.jdbc.search are imported: write a query for [[authn.sql]], as in docs/operating/passwords.md",
         ),
     ),
     (
