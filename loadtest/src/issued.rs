@@ -11,7 +11,7 @@ use crate::lock::lock;
 pub const MAX_TRACKED_TICKETS: usize = 1_000_000;
 
 /// A bounded set of the most recent tickets.
-pub struct RecentTickets {
+struct RecentTickets {
     hasher: RandomState,
     hashes: HashSet<u64>,
     order: VecDeque<u64>,
@@ -25,7 +25,7 @@ impl Default for RecentTickets {
 }
 
 impl RecentTickets {
-    pub fn with_capacity(capacity: usize) -> Self {
+    fn with_capacity(capacity: usize) -> Self {
         Self {
             hasher: RandomState::new(),
             hashes: HashSet::new(),
@@ -35,7 +35,7 @@ impl RecentTickets {
     }
 
     /// Adds a ticket. Returns false if it was already present.
-    pub fn insert(&mut self, ticket: &str) -> bool {
+    fn insert(&mut self, ticket: &str) -> bool {
         let hash = self.hasher.hash_one(ticket);
         if !self.hashes.insert(hash) {
             return false;

@@ -43,7 +43,7 @@ pub mod progress;
 pub mod report;
 pub mod rng;
 pub mod run;
-pub mod schedule;
+mod schedule;
 pub mod server;
 pub mod side_by_side;
 pub mod site;

@@ -8,14 +8,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tokio::task::JoinSet;
-
 use crate::cas::TicketResponse;
 use crate::clock;
 use crate::harness::Harness;
 use crate::lock::lock;
 use crate::rng::SplitMix64;
-use crate::schedule::RequestSchedule;
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
 use crate::virtual_user::{LoginResponse, LogoutResponse, VirtualUser, validate};
 
 /// The maximum number of tickets that are held until they expire.
@@ -38,13 +36,12 @@ pub struct ProbePlan {
 /// Running probes.
 pub struct NegativeProbes {
     shared: Arc<ProbeContext>,
-    workers: JoinSet<()>,
+    workers: WorkerPool<Arc<ProbeContext>>,
 }
 
 struct ProbeContext {
     harness: Harness,
     plan: ProbePlan,
-    schedule: RequestSchedule,
     state: Mutex<ProbeState>,
 }
 
@@ -67,7 +64,6 @@ impl NegativeProbes {
         let shared = Arc::new(ProbeContext {
             harness: harness.clone(),
             plan,
-            schedule: RequestSchedule::new(count, Some(plan.per_second)),
             state: Mutex::new(ProbeState {
                 rng: SplitMix64::new(plan.seed),
                 expiring: VecDeque::new(),
@@ -75,62 +71,42 @@ impl NegativeProbes {
                 logged_out: VecDeque::new(),
             }),
         });
-        let mut workers = JoinSet::new();
-        for _ in 0..WORKERS {
-            let shared = Arc::clone(&shared);
-            workers.spawn(async move {
-                while let Some(slot) = shared.schedule.next_slot().await {
-                    shared.attempt(slot.index).await;
-                }
-            });
-        }
+        let schedule = RequestSchedule::new(Some(plan.per_second)).with_limit(count);
+        let workers = WorkerPool::start(schedule, vec![Arc::clone(&shared); WORKERS]);
         Self { shared, workers }
     }
 
     /// Waits until all attempts are made.
-    pub async fn finish(mut self) {
-        while self.workers.join_next().await.is_some() {}
+    ///
+    /// # Errors
+    /// Fails if a worker panicked.
+    pub async fn finish(self) -> anyhow::Result<()> {
+        self.workers.join().await?;
         let expiring = std::mem::take(&mut lock(&self.shared.state).expiring);
         for (due, ticket) in expiring {
             clock::sleep_until(due).await;
             self.shared.validate(&ticket).await;
         }
+        Ok(())
     }
 
     /// Starts no further attempts; running ones are finished.
     pub async fn stop(mut self) {
-        self.shared.schedule.stop();
-        while self.workers.join_next().await.is_some() {}
+        self.workers.stop().await;
     }
 }
 
-impl ProbeContext {
-    /// Returns the URL of the proxy or of a node.
-    fn random_endpoint(&self) -> String {
-        let count = u64::try_from(self.harness.cluster.nodes.len()).unwrap_or(1);
-        let position = lock(&self.state).rng.next_u64() % (count + 1);
-        let node = usize::try_from(position).unwrap_or(0).checked_sub(1);
-        node.map_or_else(
-            || self.harness.cluster.proxy_url.clone(),
-            |node| self.harness.cluster.node(node).url.clone(),
-        )
-    }
-
-    async fn validate(&self, ticket: &ProbeTicket) {
-        let endpoint = self.random_endpoint();
-        validate(&self.harness, &endpoint, &ticket.service, &ticket.id).await;
-    }
-
-    async fn attempt(&self, index: u64) {
+impl SlotWorker for Arc<ProbeContext> {
+    async fn run(&mut self, slot: ScheduleSlot) {
         self.validate_expired().await;
         self.replay_old_credentials().await;
         let Some(mut user) = self.login().await else {
             return;
         };
-        let Some(ticket) = self.request_ticket(&mut user, index).await else {
+        let Some(ticket) = self.request_ticket(&mut user, slot.index).await else {
             return;
         };
-        match index % 5 {
+        match slot.index % 5 {
             0 => {
                 self.validate(&ticket).await;
                 self.validate(&ticket).await;
@@ -160,8 +136,26 @@ impl ProbeContext {
                     state.expiring.push_back((due, ticket));
                 }
             }
-            _ => self.probe_logout(user, index).await,
+            _ => self.probe_logout(user, slot.index).await,
         }
+    }
+}
+
+impl ProbeContext {
+    /// Returns the URL of the proxy or of a node.
+    fn random_endpoint(&self) -> String {
+        let count = u64::try_from(self.harness.cluster.nodes.len()).unwrap_or(1);
+        let position = lock(&self.state).rng.next_u64() % (count + 1);
+        let node = usize::try_from(position).unwrap_or(0).checked_sub(1);
+        node.map_or_else(
+            || self.harness.cluster.proxy_url.clone(),
+            |node| self.harness.cluster.node(node).url.clone(),
+        )
+    }
+
+    async fn validate(&self, ticket: &ProbeTicket) {
+        let endpoint = self.random_endpoint();
+        validate(&self.harness, &endpoint, &ticket.service, &ticket.id).await;
     }
 
     async fn validate_expired(&self) {

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::cas::validation::{Attributes, ValidationResponse};
 use crate::cas::{TicketResponse, mask};
+use crate::issued::IssuedTickets;
 use crate::virtual_user::{LoginResponse, LogoutResponse};
 
 const MAX_EXAMPLES: usize = 12;
@@ -159,6 +160,19 @@ pub fn ticket(tally: &mut ResponseTally, response: TicketResponse) -> Option<Str
     None
 }
 
+/// Like [`ticket`], and also checks that the ticket was not issued before.
+pub fn unique_ticket(
+    tally: &mut ResponseTally,
+    response: TicketResponse,
+    issued: &IssuedTickets,
+) -> Option<String> {
+    let ticket = ticket(tally, response)?;
+    if !issued.insert(&ticket) {
+        tally.record_failure(FailureKind::IssuedTwice, || mask(&ticket));
+    }
+    Some(ticket)
+}
+
 /// Verifies the first validation of a valid ticket.
 pub fn validation(
     tally: &mut ResponseTally,
@@ -166,20 +180,18 @@ pub fn validation(
     ticket: &str,
     user: &str,
 ) -> bool {
-    let message = || format!("{} {response}", mask(ticket));
-    match response {
+    let kind = match response {
         ValidationResponse::Success { user: actual, .. } if actual == user => {
             tally.record_correct();
             return true;
         }
-        ValidationResponse::Success { .. } => tally.record_failure(FailureKind::WrongUser, message),
-        ValidationResponse::Refused { .. } => tally.record_failure(FailureKind::Refused, message),
-        ValidationResponse::Unavailable(_) => {
-            tally.record_failure(FailureKind::Unavailable, message)
-        }
-        ValidationResponse::Unexpected(_) => tally.record_failure(FailureKind::Malformed, message),
-        ValidationResponse::Failed(_) => tally.record_failure(FailureKind::NoResponse, message),
-    }
+        ValidationResponse::Success { .. } => FailureKind::WrongUser,
+        ValidationResponse::Refused { .. } => FailureKind::Refused,
+        ValidationResponse::Unavailable(_) => FailureKind::Unavailable,
+        ValidationResponse::Unexpected(_) => FailureKind::Malformed,
+        ValidationResponse::Failed(_) => FailureKind::NoResponse,
+    };
+    tally.record_failure(kind, || format!("{} {response}", mask(ticket)));
     false
 }
 

@@ -9,7 +9,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use serde::Serialize;
@@ -27,8 +26,8 @@ use crate::progress::ProgressReporter;
 use crate::run::build::{as_f64, rate_over};
 use crate::run::rates::PerSecondCounter;
 use crate::run::{ReportTable, RunRecord};
-use crate::schedule::RequestSchedule;
-use crate::verify::{self, ExpectedAttributes, FailureKind, ResponseTally};
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
+use crate::verify::{self, ExpectedAttributes, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate};
 
 /// The share of the scheduled rate that must be reached, and the time allowed for the last
@@ -88,14 +87,19 @@ pub struct PairsDetails {
     seconds: f64,
 }
 
-#[derive(Clone, Default)]
-struct SharedChecks {
+/// The state that all workers share.
+struct PairsBench {
+    harness: Harness,
+    plan: PairsOptions,
     issued: IssuedTickets,
-    attributes: Arc<ExpectedAttributes>,
+    attributes: ExpectedAttributes,
+    progress: ProgressReporter,
+    started: Instant,
 }
 
-#[derive(Default)]
 struct PairsWorker {
+    bench: Arc<PairsBench>,
+    user: VirtualUser,
     tally: ResponseTally,
     details: PairsDetails,
 }
@@ -111,38 +115,46 @@ pub async fn run(
 ) -> anyhow::Result<BenchOutcome<PairsDetails>> {
     harness.preflight().await?;
     let users = harness.create_sessions(plan.concurrency.max(1)).await?;
-    let progress = Arc::new(ProgressReporter::new("pairs", plan.count));
-    let schedule = Arc::new(RequestSchedule::new(plan.count, plan.rate).with_stop(&harness.stop));
-    let checks = SharedChecks::default();
-    let started = clock::monotonic();
-    let mut workers = tokio::task::JoinSet::new();
-    for mut user in users {
-        let (harness, plan, checks) = (harness.clone(), plan.clone(), checks.clone());
-        let (schedule, progress) = (Arc::clone(&schedule), Arc::clone(&progress));
-        workers.spawn(async move {
-            let mut worker = PairsWorker::default();
-            while let Some(slot) = schedule.next_slot().await {
-                let (pairs, wrong) = (worker.details.pairs, worker.tally.failure_count());
-                worker
-                    .run_pair(&harness, &plan, &mut user, slot.index, slot.due, &checks)
-                    .await;
-                if worker.details.pairs > pairs {
-                    let elapsed = clock::since(started);
-                    worker.details.per_second.record(elapsed);
-                }
-                progress.add_failures(worker.tally.failure_count() - wrong);
-                progress.tick();
-            }
-            worker
-        });
+    let bench = Arc::new(PairsBench {
+        harness: harness.clone(),
+        plan: plan.clone(),
+        issued: IssuedTickets::default(),
+        attributes: ExpectedAttributes::default(),
+        progress: ProgressReporter::new("pairs", plan.count),
+        started: clock::monotonic(),
+    });
+    let workers = users.into_iter().map(|user| PairsWorker {
+        bench: Arc::clone(&bench),
+        user,
+        tally: ResponseTally::default(),
+        details: PairsDetails::default(),
+    });
+    let schedule = RequestSchedule::new(plan.rate).with_limit(plan.count);
+    let pool = WorkerPool::start(schedule.with_stop(harness.stop.clone()), workers);
+    let (mut tally, mut details) = (ResponseTally::default(), PairsDetails::default());
+    for worker in pool.join().await? {
+        tally.merge(worker.tally);
+        details.merge(worker.details);
     }
-    let mut total = PairsWorker::default();
-    while let Some(worker) = workers.join_next().await {
-        total.merge(worker.context("a worker ended")?);
-    }
-    let seconds = clock::since(started).as_secs_f64();
-    progress.finish();
-    Ok(total.into_outcome(harness, plan, seconds, environment))
+    let seconds = clock::since(bench.started).as_secs_f64();
+    bench.progress.finish();
+    Ok(BenchOutcome {
+        bench: "pairs",
+        passed: tally.failure_count() == 0
+            && (details.pairs == plan.count || harness.stop.is_set()),
+        ended: harness.stop.completion(),
+        seconds,
+        details: PairsDetails {
+            route: plan.route(),
+            pairs_per_second: round(rate_over(details.pairs, seconds), 1),
+            concurrency: plan.concurrency,
+            rate: plan.rate,
+            seconds,
+            ..details
+        },
+        tally,
+        environment,
+    })
 }
 
 /// Returns the base URLs at which ticket `index` is issued, validated and replayed.
@@ -164,28 +176,28 @@ fn select_base_urls(harness: &Harness, route: RequestRoute, index: u64) -> [&str
     [url_at(0), url_at(1), url_at(2)]
 }
 
+impl SlotWorker for PairsWorker {
+    async fn run(&mut self, slot: ScheduleSlot) {
+        let before = self.tally.failure_count();
+        self.run_pair(slot.index, slot.due).await;
+        let progress = &self.bench.progress;
+        progress.add_failures(self.tally.failure_count() - before);
+        progress.tick();
+    }
+}
+
 impl PairsWorker {
-    async fn run_pair(
-        &mut self,
-        harness: &Harness,
-        plan: &PairsOptions,
-        user: &mut VirtualUser,
-        index: u64,
-        due: Instant,
-        checks: &SharedChecks,
-    ) {
+    async fn run_pair(&mut self, index: u64, due: Instant) {
+        let (bench, tally) = (&self.bench, &mut self.tally);
+        let (harness, plan) = (&bench.harness, &bench.plan);
         let [issue_at, validate_at, replay_at] = select_base_urls(harness, plan.route(), index);
         let service = harness.service(index);
-        let response = user.request_ticket(issue_at, &service).await;
+        let response = self.user.request_ticket(issue_at, &service).await;
         let issued_at = clock::monotonic();
         self.details.issue.record(issued_at.duration_since(due));
-        let Some(ticket) = verify::ticket(&mut self.tally, response) else {
+        let Some(ticket) = verify::unique_ticket(tally, response, &bench.issued) else {
             return;
         };
-        if !checks.issued.insert(&ticket) {
-            self.tally
-                .record_failure(FailureKind::IssuedTwice, || cas::mask(&ticket));
-        }
         if let Some(tag) = cas::issuer_tag(&ticket) {
             *self.details.issuers.entry(tag.to_owned()).or_default() += 1;
         }
@@ -193,63 +205,31 @@ impl PairsWorker {
         let now = clock::monotonic();
         self.details.validate.record(now.duration_since(issued_at));
         self.details.pair.record(now.duration_since(due));
-        if !verify::validation(
-            &mut self.tally,
-            &response,
-            &ticket,
-            harness.cluster.principal(),
-        ) || !checks
-            .attributes
-            .verify(&mut self.tally, &response, &ticket)
+        if !verify::validation(tally, &response, &ticket, harness.cluster.principal())
+            || !bench.attributes.verify(tally, &response, &ticket)
         {
             return;
         }
         self.details.pairs += 1;
         if plan.replay_every > 0 && index.is_multiple_of(plan.replay_every) {
             let replay = validate(harness, replay_at, &service, &ticket).await;
-            verify::replay(&mut self.tally, &replay, &ticket);
+            verify::replay(tally, &replay, &ticket);
             self.details.replayed += 1;
         }
+        self.details.per_second.record(clock::since(bench.started));
     }
+}
 
+impl PairsDetails {
     fn merge(&mut self, other: Self) {
-        self.tally.merge(other.tally);
-        let (total, other) = (&mut self.details, other.details);
-        total.issue.merge(&other.issue);
-        total.validate.merge(&other.validate);
-        total.pair.merge(&other.pair);
-        total.pairs += other.pairs;
-        total.replayed += other.replayed;
-        total.per_second.merge(&other.per_second);
+        self.issue.merge(&other.issue);
+        self.validate.merge(&other.validate);
+        self.pair.merge(&other.pair);
+        self.pairs += other.pairs;
+        self.replayed += other.replayed;
+        self.per_second.merge(&other.per_second);
         for (tag, count) in other.issuers {
-            *total.issuers.entry(tag).or_default() += count;
-        }
-    }
-
-    fn into_outcome(
-        self,
-        harness: &Harness,
-        plan: &PairsOptions,
-        seconds: f64,
-        environment: RunEnvironment,
-    ) -> BenchOutcome<PairsDetails> {
-        let pairs = self.details.pairs;
-        let is_complete = pairs == plan.count || harness.stop.is_set();
-        BenchOutcome {
-            bench: "pairs",
-            passed: self.tally.failure_count() == 0 && is_complete,
-            ended: harness.stop.completion(),
-            seconds,
-            details: PairsDetails {
-                route: plan.route(),
-                pairs_per_second: round(rate_over(pairs, seconds), 1),
-                concurrency: plan.concurrency,
-                rate: plan.rate,
-                seconds,
-                ..self.details
-            },
-            tally: self.tally,
-            environment,
+            *self.issuers.entry(tag).or_default() += count;
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::harness::Harness;
 use crate::histogram::LatencyHistogram;
 use crate::progress::ProgressReporter;
 use crate::run::{ReportTable, RunRecord};
-use crate::schedule::RequestSchedule;
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
 use crate::verify::{self, FailureKind, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate_on_connection};
 
@@ -37,8 +37,10 @@ pub struct RaceDetails {
     decided: LatencyHistogram,
 }
 
-#[derive(Default)]
 struct RaceWorker {
+    harness: Harness,
+    progress: Arc<ProgressReporter>,
+    user: VirtualUser,
     tally: ResponseTally,
     details: RaceDetails,
 }
@@ -56,49 +58,48 @@ pub async fn run(
     harness.preflight().await?;
     let users = harness.create_sessions(concurrency.max(1)).await?;
     let progress = Arc::new(ProgressReporter::new("races", count));
-    let schedule = Arc::new(RequestSchedule::new(count, None).with_stop(&harness.stop));
     let started = clock::monotonic();
-    let mut workers = tokio::task::JoinSet::new();
-    for mut user in users {
-        let (harness, schedule, progress) = (
-            harness.clone(),
-            Arc::clone(&schedule),
-            Arc::clone(&progress),
-        );
-        workers.spawn(async move {
-            let mut worker = RaceWorker::default();
-            while let Some(slot) = schedule.next_slot().await {
-                let wrong = worker.tally.failure_count();
-                worker.race(&harness, &mut user, slot.index).await;
-                progress.add_failures(worker.tally.failure_count() - wrong);
-                progress.tick();
-            }
-            worker
-        });
+    let workers = users.into_iter().map(|user| RaceWorker {
+        harness: harness.clone(),
+        progress: Arc::clone(&progress),
+        user,
+        tally: ResponseTally::default(),
+        details: RaceDetails::default(),
+    });
+    let schedule = RequestSchedule::new(None).with_limit(count);
+    let pool = WorkerPool::start(schedule.with_stop(harness.stop.clone()), workers);
+    let (mut tally, mut details) = (ResponseTally::default(), RaceDetails::default());
+    for worker in pool.join().await? {
+        tally.merge(worker.tally);
+        details.merge(worker.details);
     }
-    let mut total = RaceWorker::default();
-    while let Some(worker) = workers.join_next().await {
-        total.merge(worker.context("a worker ended")?);
-    }
+    details.concurrency = concurrency;
     let seconds = clock::since(started).as_secs_f64();
     progress.finish();
     Ok(BenchOutcome {
         bench: "race",
-        passed: total.tally.failure_count() == 0
-            && (total.details.races == count || harness.stop.is_set()),
+        passed: tally.failure_count() == 0 && (details.races == count || harness.stop.is_set()),
         ended: harness.stop.completion(),
         seconds,
-        details: RaceDetails {
-            concurrency,
-            ..total.details
-        },
-        tally: total.tally,
+        details,
+        tally,
         environment,
     })
 }
 
+impl SlotWorker for RaceWorker {
+    async fn run(&mut self, slot: ScheduleSlot) {
+        let before = self.tally.failure_count();
+        self.race(slot.index).await;
+        self.progress
+            .add_failures(self.tally.failure_count() - before);
+        self.progress.tick();
+    }
+}
+
 impl RaceWorker {
-    async fn race(&mut self, harness: &Harness, user: &mut VirtualUser, index: u64) {
+    async fn race(&mut self, index: u64) {
+        let (harness, user) = (&self.harness, &mut self.user);
         let service = harness.service(index);
         let nodes = harness.cluster.nodes.len();
         let issuer = usize::try_from(index).unwrap_or(0) % nodes;
@@ -132,15 +133,15 @@ impl RaceWorker {
             *self.details.winners.entry(winner).or_default() += 1;
         }
     }
+}
 
+impl RaceDetails {
     fn merge(&mut self, other: Self) {
-        self.tally.merge(other.tally);
-        let (total, other) = (&mut self.details, other.details);
-        total.races += other.races;
-        total.won_by_issuer += other.won_by_issuer;
-        total.decided.merge(&other.decided);
+        self.races += other.races;
+        self.won_by_issuer += other.won_by_issuer;
+        self.decided.merge(&other.decided);
         for (name, count) in other.winners {
-            *total.winners.entry(name).or_default() += count;
+            *self.winners.entry(name).or_default() += count;
         }
     }
 }

@@ -8,11 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use super::FaultOptions;
 use super::timeline::FaultTimeline;
-use crate::cas::{self, TicketResponse};
+use crate::cas::TicketResponse;
 use crate::clock;
 use crate::harness::Harness;
 use crate::histogram::LatencyHistogram;
@@ -21,8 +20,8 @@ use crate::impact::{HttpExchange, ImpactEvent, LoginProtocol, LoginStep, ReplyKi
 use crate::issued::IssuedTickets;
 use crate::lock::lock;
 use crate::probes::{self, NegativeProbes};
-use crate::schedule::{RequestSchedule, ScheduleSlot};
-use crate::verify::{self, FailureKind, ResponseTally};
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
+use crate::verify::{self, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate};
 
 /// Further logins are verified, but their sessions are not checked later.
@@ -40,17 +39,19 @@ const EXPIRED_TICKET_AGE: Duration = Duration::from_millis(12_500);
 /// A running load.
 pub struct BackgroundLoad {
     shared: Arc<LoadState>,
-    workers: JoinSet<()>,
+    pairs: WorkerPool<PairWorker>,
+    logins: WorkerPool<LoginWorker>,
     probes: Option<NegativeProbes>,
 }
+
+struct PairWorker(Arc<LoadState>);
+struct LoginWorker(Arc<LoadState>);
 
 struct LoadState {
     harness: Harness,
     sessions: Mutex<Vec<VirtualUser>>,
     window: Mutex<LoadWindow>,
     issued: IssuedTickets,
-    pairs: RequestSchedule,
-    logins: RequestSchedule,
     timeline: Arc<FaultTimeline>,
 }
 
@@ -92,29 +93,10 @@ impl BackgroundLoad {
             sessions: Mutex::new(sessions),
             window: Mutex::default(),
             issued: IssuedTickets::default(),
-            pairs: RequestSchedule::new(u64::MAX, Some(plan.pairs_per_second)),
-            logins: RequestSchedule::new(u64::MAX, Some(plan.sign_ins_per_second)),
             timeline: Arc::default(),
         });
-        let mut workers = JoinSet::new();
-        for _ in 0..PAIR_WORKERS {
-            let shared = Arc::clone(&shared);
-            workers.spawn(async move {
-                while let Some(slot) = shared.pairs.next_slot().await {
-                    let is_correct = shared.run_pair(slot).await;
-                    let latency = clock::since(slot.due);
-                    shared.timeline.record_pair(is_correct, latency);
-                }
-            });
-        }
-        for _ in 0..LOGIN_WORKERS {
-            let shared = Arc::clone(&shared);
-            workers.spawn(async move {
-                while shared.logins.next_slot().await.is_some() {
-                    shared.run_login().await;
-                }
-            });
-        }
+        let pairs = (0..PAIR_WORKERS).map(|_| PairWorker(Arc::clone(&shared)));
+        let logins = (0..LOGIN_WORKERS).map(|_| LoginWorker(Arc::clone(&shared)));
         let probes = harness.history.is_enabled().then(|| {
             let plan = probes::ProbePlan {
                 per_second: PROBES_PER_SECOND,
@@ -124,8 +106,9 @@ impl BackgroundLoad {
             NegativeProbes::start(harness, plan, u64::MAX)
         });
         Self {
+            pairs: WorkerPool::start(RequestSchedule::new(Some(plan.pairs_per_second)), pairs),
+            logins: WorkerPool::start(RequestSchedule::new(Some(plan.sign_ins_per_second)), logins),
             shared,
-            workers,
             probes,
         }
     }
@@ -151,8 +134,8 @@ impl BackgroundLoad {
     }
 
     pub fn stop_sending(&self) {
-        self.shared.pairs.stop();
-        self.shared.logins.stop();
+        self.pairs.stop_sending();
+        self.logins.stop_sending();
     }
 
     /// Stops the load, waits for requests in flight, and returns the last window.
@@ -161,9 +144,45 @@ impl BackgroundLoad {
         if let Some(probes) = self.probes.take() {
             probes.stop().await;
         }
-        while self.workers.join_next().await.is_some() {}
+        self.pairs.stop().await;
+        self.logins.stop().await;
         self.shared.timeline.finish();
         self.take_window()
+    }
+}
+
+impl SlotWorker for PairWorker {
+    async fn run(&mut self, slot: ScheduleSlot) {
+        let is_correct = self.0.run_pair(slot).await;
+        let latency = clock::since(slot.due);
+        self.0.timeline.record_pair(is_correct, latency);
+    }
+}
+
+impl SlotWorker for LoginWorker {
+    async fn run(&mut self, _: ScheduleSlot) {
+        let started = clock::monotonic();
+        let mut user = VirtualUser::new(&self.0.harness);
+        let response = self.0.harness.try_login(&mut user).await;
+        let mut window = lock(&self.0.window);
+        if verify::login(&mut window.tally, response) {
+            window.sign_ins += 1;
+            self.0.timeline.record_login();
+            let mut sessions = lock(&self.0.sessions);
+            if sessions.len() < MAX_SESSIONS {
+                sessions.push(user);
+            }
+        } else {
+            window.failed_logins.push(started);
+            let exchange = user.last_exchange();
+            let step = if exchange.is_post {
+                LoginStep::Password
+            } else {
+                LoginStep::Authorization
+            };
+            let event = ImpactEvent::new(LoginProtocol::Cas, exchange, UserEffect::Failed(step));
+            window.events.push(event);
+        }
     }
 }
 
@@ -194,14 +213,10 @@ impl LoadState {
                 UserEffect::Failed(LoginStep::Authorization),
             ),
         }
-        let Some(ticket) = verify::ticket(&mut lock(&self.window).tally, response) else {
+        let ticket = verify::unique_ticket(&mut lock(&self.window).tally, response, &self.issued);
+        let Some(ticket) = ticket else {
             return false;
         };
-        if !self.issued.insert(&ticket) {
-            lock(&self.window)
-                .tally
-                .record_failure(FailureKind::IssuedTwice, || cas::mask(&ticket));
-        }
         let mut exchange = HttpExchange::begin(false);
         let response = validate(&self.harness, proxy_url, &service, &ticket).await;
         exchange.reply = ReplyKind::from_validation(&response);
@@ -225,30 +240,5 @@ impl LoadState {
     fn record(&self, exchange: HttpExchange, effect: UserEffect) {
         let event = ImpactEvent::new(LoginProtocol::Cas, exchange, effect);
         lock(&self.window).events.push(event);
-    }
-
-    async fn run_login(&self) {
-        let started = clock::monotonic();
-        let mut user = VirtualUser::new(&self.harness);
-        let response = self.harness.try_login(&mut user).await;
-        let mut window = lock(&self.window);
-        if verify::login(&mut window.tally, response) {
-            window.sign_ins += 1;
-            self.timeline.record_login();
-            let mut sessions = lock(&self.sessions);
-            if sessions.len() < MAX_SESSIONS {
-                sessions.push(user);
-            }
-        } else {
-            window.failed_logins.push(started);
-            let exchange = user.last_exchange();
-            let step = if exchange.is_post {
-                LoginStep::Password
-            } else {
-                LoginStep::Authorization
-            };
-            let event = ImpactEvent::new(LoginProtocol::Cas, exchange, UserEffect::Failed(step));
-            window.events.push(event);
-        }
     }
 }

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use crate::bench::race::validate_concurrently;
 use crate::cas::TicketResponse;
@@ -16,7 +15,7 @@ use crate::cas::validation::ValidationResponse;
 use crate::cluster::NodeInfo;
 use crate::harness::Harness;
 use crate::lock::lock;
-use crate::schedule::{RequestSchedule, ScheduleSlot};
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
 use crate::virtual_user::VirtualUser;
 
 /// Enough to keep the rate while some nodes are slow.
@@ -48,13 +47,12 @@ pub struct RaceCounts {
 /// Running races.
 pub struct RaceLoad {
     shared: Arc<RaceState>,
-    workers: JoinSet<()>,
+    workers: WorkerPool<Arc<RaceState>>,
 }
 
 struct RaceState {
     harness: Harness,
     users: Vec<VirtualUser>,
-    schedule: RequestSchedule,
     /// Nodes that the fault affects.
     affected_nodes: Vec<usize>,
     fault_active: AtomicBool,
@@ -73,24 +71,12 @@ impl RaceLoad {
         let shared = Arc::new(RaceState {
             harness: harness.clone(),
             users,
-            schedule: RequestSchedule::new(u64::MAX, Some(per_second)),
             affected_nodes,
             fault_active: AtomicBool::new(false),
             counts: Mutex::default(),
         });
-        let mut workers = JoinSet::new();
-        for _ in 0..WORKERS {
-            let shared = Arc::clone(&shared);
-            workers.spawn(async move {
-                while let Some(slot) = shared.schedule.next_slot().await {
-                    let was_active = shared.is_fault_active();
-                    let responses = shared.race(slot).await;
-                    let may_fail = (was_active || shared.is_fault_active())
-                        && shared.involves_affected_node(slot.index);
-                    lock(&shared.counts).record(responses.as_deref(), may_fail);
-                }
-            });
-        }
+        let schedule = RequestSchedule::new(Some(per_second));
+        let workers = WorkerPool::start(schedule, vec![Arc::clone(&shared); WORKERS]);
         Self { shared, workers }
     }
 
@@ -100,8 +86,7 @@ impl RaceLoad {
 
     /// Stops the load and waits for the races in flight.
     pub async fn stop(mut self) -> RaceCounts {
-        self.shared.schedule.stop();
-        while self.workers.join_next().await.is_some() {}
+        self.workers.stop().await;
         lock(&self.shared.counts).clone()
     }
 }
@@ -115,6 +100,16 @@ fn race_nodes(index: u64, nodes: usize) -> [usize; 3] {
     let first = round % nodes;
     let second = first + 1 + round / nodes % (nodes - 1);
     [issuer, first, second % nodes]
+}
+
+impl SlotWorker for Arc<RaceState> {
+    async fn run(&mut self, slot: ScheduleSlot) {
+        let was_active = self.is_fault_active();
+        let responses = self.race(slot).await;
+        let may_fail =
+            (was_active || self.is_fault_active()) && self.involves_affected_node(slot.index);
+        lock(&self.counts).record(responses.as_deref(), may_fail);
+    }
 }
 
 impl RaceState {

@@ -12,14 +12,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::bail;
-use tokio::task::JoinSet;
 
 use crate::clock;
 use crate::harness::Harness;
 use crate::history::HistoryHandle;
 use crate::impact::{ImpactEvent, LoginProtocol, UserEffect};
 use crate::lock::lock;
-use crate::schedule::RequestSchedule;
+use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
 use crate::site::TestSite;
 use crate::site::files::node_name;
 use crate::totp;
@@ -52,14 +51,13 @@ pub(crate) struct LoginPlan {
 /// A running load at one proxy.
 pub(crate) struct LoginLoad {
     shared: Arc<LoginLoadState>,
-    workers: JoinSet<()>,
+    workers: WorkerPool<Arc<LoginLoadState>>,
 }
 
 struct LoginLoadState {
     harness: Harness,
     plan: LoginPlan,
     flows: Vec<LoginFlow>,
-    schedule: RequestSchedule,
     /// Users whose login was acknowledged.
     users: Mutex<Vec<LoginUser>>,
     events: Mutex<Vec<ImpactEvent>>,
@@ -156,19 +154,11 @@ impl LoginLoad {
             harness,
             plan,
             flows,
-            schedule: RequestSchedule::new(u64::MAX, Some(per_second.into())),
             users: Mutex::default(),
             events: Mutex::default(),
         });
-        let mut workers = JoinSet::new();
-        for _ in 0..per_second * WORKERS_PER_LOGIN {
-            let shared = Arc::clone(&shared);
-            workers.spawn(async move {
-                while let Some(slot) = shared.schedule.next_slot().await {
-                    shared.visit(slot.index).await;
-                }
-            });
-        }
+        let workers = (0..per_second * WORKERS_PER_LOGIN).map(|_| Arc::clone(&shared));
+        let workers = WorkerPool::start(RequestSchedule::new(Some(per_second.into())), workers);
         Self { shared, workers }
     }
 
@@ -184,23 +174,25 @@ impl LoginLoad {
     }
 
     pub(crate) fn stop_sending(&self) {
-        self.shared.schedule.stop();
+        self.workers.stop_sending();
     }
 
     /// Stops the load, waits for visits in flight, and returns the remaining events.
     pub(crate) async fn stop(mut self) -> Vec<ImpactEvent> {
-        self.stop_sending();
-        while self.workers.join_next().await.is_some() {}
+        self.workers.stop().await;
         self.take_events()
     }
 }
 
-impl LoginLoadState {
-    async fn visit(&self, index: u64) {
+impl SlotWorker for Arc<LoginLoadState> {
+    async fn run(&mut self, slot: ScheduleSlot) {
         let flows = self.flows.len() as u64;
-        let (flow, round) = (self.flows[(index % flows) as usize], index / flows);
+        let (flow, round) = (
+            self.flows[(slot.index % flows) as usize],
+            slot.index / flows,
+        );
         let is_new = matches!(flow, LoginFlow::Totp(_)) || round.is_multiple_of(NEW_USER_EVERY);
-        let returning = self.pick_user(index).filter(|_| !is_new);
+        let returning = self.pick_user(slot.index).filter(|_| !is_new);
         let is_new = returning.is_none();
         // The two proxies have different users, or they would send the same code.
         let is_second_proxy = flow == LoginFlow::Totp(LoginProtocol::MfaWithoutQuorum);
@@ -208,7 +200,7 @@ impl LoginLoadState {
         let number = round % count + u64::from(is_second_proxy) * count;
         let mut user =
             returning.unwrap_or_else(|| LoginUser::new(&self.harness, user_name(flow, number)));
-        let events = LoginVisit::run(&self.harness, flow, &mut user, index).await;
+        let events = LoginVisit::run(&self.harness, flow, &mut user, slot.index).await;
         let is_served = events
             .iter()
             .all(|event| event.effect == UserEffect::Served);
@@ -218,7 +210,9 @@ impl LoginLoadState {
             users.push(user);
         }
     }
+}
 
+impl LoginLoadState {
     /// A copy of a user with a session. The original keeps its cookie, whatever happens to the copy.
     fn pick_user(&self, index: u64) -> Option<LoginUser> {
         let users = lock(&self.users);

@@ -1,10 +1,8 @@
 //! The simulated clock, stop signal and statistics that all users of a run share.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-use tokio::sync::watch;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Instant;
 
 use super::counts::EventCounts;
 use super::scenario::SwarmScenario;
@@ -12,6 +10,7 @@ use super::stats::SwarmStats;
 use super::target::{ServiceClient, SwarmTarget};
 use crate::clock;
 use crate::lock::lock;
+use crate::schedule::RequestSchedule;
 
 /// A run aborts after this many consecutive failures, plus one per user.
 const BASE_FAILURE_LIMIT: u64 = 50;
@@ -34,9 +33,9 @@ pub(super) struct SwarmContext {
     pub(super) ends_at: f64,
     /// The number of consecutive failures that aborts the run.
     failure_limit: u64,
-    start: Instant,
-    scale: f64,
-    stop: watch::Sender<Option<EarlyStop>>,
+    /// Has one slot for each simulated second.
+    schedule: RequestSchedule,
+    stop_reason: OnceLock<EarlyStop>,
     stats: Mutex<SwarmStats>,
     consecutive_failures: AtomicU64,
     replays: AtomicU64,
@@ -55,24 +54,17 @@ impl SwarmContext {
             seed: plan.seed,
             replay_share: plan.replay_share,
             target,
-            start: clock::monotonic(),
-            scale: plan.time_scale,
-            stop: watch::Sender::new(None),
+            schedule: RequestSchedule::new(Some(plan.time_scale)),
+            stop_reason: OnceLock::new(),
             stats: Mutex::default(),
             consecutive_failures: AtomicU64::new(0),
             replays: AtomicU64::new(0),
         }
     }
 
-    /// Converts simulated seconds to real time.
-    pub(super) fn instant(&self, at: f64) -> Instant {
-        let offset = Duration::try_from_secs_f64(at / self.scale).unwrap_or(Duration::MAX / 4);
-        self.start + offset
-    }
-
     /// Records the start delay of a step scheduled for `at`, and returns that time as an instant.
     pub(super) fn begin_step(&self, at: f64) -> Instant {
-        let due = self.instant(at);
+        let due = self.schedule.due(at);
         let delay = clock::since(due);
         self.with_stats(|stats| stats.start_delay.record(delay));
         due
@@ -95,34 +87,22 @@ impl SwarmContext {
 
     /// Returns the simulated seconds since the start.
     pub(super) fn now(&self) -> f64 {
-        clock::since(self.start).as_secs_f64() * self.scale
+        self.schedule.position(clock::monotonic())
     }
 
     /// Waits until simulated second `at`. Returns false if the run is stopped first.
     pub(super) async fn wait_until(&self, at: f64) -> bool {
-        let mut stop = self.stop.subscribe();
-        if stop.borrow().is_some() {
-            return false;
-        }
-        tokio::select! {
-            () = clock::sleep_until(self.instant(at)) => true,
-            _ = stop.wait_for(Option::is_some) => false,
-        }
+        self.schedule.wait_until(self.schedule.due(at)).await
     }
 
     /// Stops the run and wakes all waiting users. Only the first reason is kept.
     pub(super) fn stop(&self, reason: EarlyStop) {
-        self.stop.send_if_modified(|stop| {
-            let first = stop.is_none();
-            if first {
-                *stop = Some(reason);
-            }
-            first
-        });
+        self.stop_reason.get_or_init(|| reason);
+        self.schedule.stop();
     }
 
     pub(super) fn stop_reason(&self) -> Option<EarlyStop> {
-        self.stop.borrow().clone()
+        self.stop_reason.get().cloned()
     }
 
     pub(super) fn with_stats<T>(&self, update: impl FnOnce(&mut SwarmStats) -> T) -> T {

@@ -6,7 +6,7 @@ use super::counts::{EventCounts, MinuteCounts};
 use super::drift::QuarterLatencies;
 use super::slices::SliceLatencies;
 use crate::histogram::LatencyHistogram;
-use crate::issued::RecentTickets;
+use crate::issued::IssuedTickets;
 use crate::verify::ResponseTally;
 
 pub const MAX_RETAINED_TICKETS: usize = 256;
@@ -35,7 +35,7 @@ pub struct SwarmStats {
     /// Sessions that ended early because a request failed.
     pub aborted_sessions: u64,
     /// Issued tickets, to notice one that is issued twice.
-    pub issued: RecentTickets,
+    pub issued: IssuedTickets,
     retained: VecDeque<UsedTicket>,
 }
 

@@ -103,17 +103,10 @@ async fn request_ticket(
     context.record_response(|stats| {
         stats.ticket.record(latency);
         stats.current_slice.ticket.record(latency);
-        ticket = verify::ticket(&mut stats.tally, response);
+        ticket = verify::unique_ticket(&mut stats.tally, response, &stats.issued);
         context.count_events(stats, 1, |counts| {
             counts.tickets = u64::from(ticket.is_some())
         });
-        if let Some(ticket) = &ticket
-            && !stats.issued.insert(ticket)
-        {
-            stats
-                .tally
-                .record_failure(FailureKind::IssuedTwice, || cas::mask(ticket));
-        }
         ticket.is_some()
     });
     if lost { Err(SessionLost) } else { Ok(ticket) }

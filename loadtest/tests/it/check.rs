@@ -58,7 +58,10 @@ impl RecordedRun {
                 expired_after: SHORT_LIFETIME + 3 * TOLERANCE,
                 seed: 7,
             };
-            NegativeProbes::start(&harness, plan, 60).finish().await;
+            NegativeProbes::start(&harness, plan, 60)
+                .finish()
+                .await
+                .unwrap();
         }
         recorder.close().unwrap();
         Self {

@@ -6,8 +6,8 @@
 //! verified.
 
 mod batches;
-pub mod pacer;
 pub mod target;
+mod window;
 pub mod worker;
 
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::progress::ProgressReporter;
 use crate::run::build::rate_over;
 use crate::stop::StopSignal;
 use crate::verify::{FailureKind, ResponseTally};
-use pacer::Pacer;
 use target::LoadTarget;
+use window::MeasuredWindow;
 use worker::LoadWorker;
 
 /// The operation that is repeated.
@@ -219,19 +219,19 @@ async fn run_workers(
     if plan.operation.needs_setup() && plan.rate.is_none() {
         return batches::run(connected, plan, stop).await;
     }
-    let pacer = Arc::new(Pacer::new(plan, target.client.timeout()));
+    let window = Arc::new(MeasuredWindow::new(plan, stop.clone()));
     let mut workers = JoinSet::new();
     for worker in connected {
-        let (pacer, plan, stop) = (Arc::clone(&pacer), plan.clone(), stop.clone());
-        workers.spawn(worker.run(pacer, plan, stop));
+        let (window, plan, stop) = (Arc::clone(&window), plan.clone(), stop.clone());
+        workers.spawn(worker.run(window, plan, stop));
     }
     let mut total = LoadResult::default();
     while let Some(worker) = workers.join_next().await {
         total.merge(&worker.context("a worker ended")?);
     }
     let now = clock::monotonic();
-    total.seconds = pacer.measured_time(now).as_secs_f64();
-    for (time, count) in pacer.unsent(now) {
+    total.seconds = window.measured_time(now).as_secs_f64();
+    for (time, count) in window.unsent(now) {
         total.unsent += count;
         total.record_unanswered(plan.operation, time, count);
     }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::pacer::Pacer;
 use super::target::{LoadTarget, context_path};
+use super::window::MeasuredWindow;
 use super::{LoadOperation, LoadPlan, LoadResult, record_timeout};
 use crate::cas::validation::{self, ValidationResponse};
 use crate::cas::{self, TicketResponse};
@@ -101,36 +101,35 @@ impl LoadWorker {
     }
 
     /// Runs operations until the schedule ends or `stop` is set.
-    pub async fn run(mut self, pacer: Arc<Pacer>, plan: LoadPlan, stop: StopSignal) -> LoadResult {
-        // Resolves to true at the response deadline, and to false on an interrupt.
+    pub(super) async fn run(
+        mut self,
+        window: Arc<MeasuredWindow>,
+        plan: LoadPlan,
+        stop: StopSignal,
+    ) -> LoadResult {
+        let deadline = window.measure_until + self.target.client.timeout();
+        // Resolves to true at the response deadline, and to false on an interrupt. It outlives the
+        // loop, so that an operation does not pay for a timer.
         let mut shutdown = pin!(async {
             tokio::select! {
-                () = clock::sleep_until(pacer.deadline) => true,
+                () = clock::sleep_until(deadline) => true,
                 () = stop.wait() => false,
             }
         });
-        while !stop.is_set() {
-            let slot = tokio::select! {
-                biased;
-                slot = pacer.next_slot() => slot,
-                _ = &mut shutdown => None,
-            };
-            let Some(slot) = slot else {
-                break;
-            };
+        while let Some(slot) = window.schedule.next_slot().await {
             let failures_before = self.result.tally.failure_count();
             let ended = tokio::select! {
                 biased;
-                is_correct = self.run_operation(&plan, &pacer, slot) => {
+                is_correct = self.run_operation(&plan, &window, slot) => {
                     if !is_correct {
-                        self.record_if_timed_out(&plan, &pacer, slot.due);
+                        self.record_if_timed_out(&plan, &window, slot.due);
                     }
                     false
                 }
                 timed_out = &mut shutdown => {
                     if timed_out {
                         record_timeout(&mut self.result.tally);
-                        self.record_if_timed_out(&plan, &pacer, slot.due);
+                        self.record_if_timed_out(&plan, &window, slot.due);
                     }
                     true
                 }
@@ -144,14 +143,19 @@ impl LoadWorker {
     }
 
     /// Returns whether the response was correct.
-    async fn run_operation(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+    async fn run_operation(
+        &mut self,
+        plan: &LoadPlan,
+        window: &MeasuredWindow,
+        slot: ScheduleSlot,
+    ) -> bool {
         match plan.operation {
-            LoadOperation::Issue => self.measure_issue(pacer, slot).await.is_some(),
+            LoadOperation::Issue => self.measure_issue(window, slot).await.is_some(),
             LoadOperation::Validate | LoadOperation::Pair => {
-                self.measure_pair(plan, pacer, slot).await
+                self.measure_pair(plan, window, slot).await
             }
-            LoadOperation::Login => self.measure_login(pacer, slot).await,
-            LoadOperation::Logout => self.measure_logout(pacer, slot).await,
+            LoadOperation::Login => self.measure_login(window, slot).await,
+            LoadOperation::Logout => self.measure_logout(window, slot).await,
         }
     }
 
@@ -159,33 +163,37 @@ impl LoadWorker {
     /// measurement.
     fn record_success(
         &mut self,
-        pacer: &Pacer,
+        window: &MeasuredWindow,
         slot: ScheduleSlot,
         end: Instant,
         time: Duration,
     ) -> bool {
-        let is_measured = pacer.should_record(slot.due, end);
+        let is_measured = window.should_record(slot.due, end);
         if is_measured {
             self.result.total.record(time);
         }
-        self.result.operations += u64::from(pacer.is_in_window(end));
+        self.result.operations += u64::from(window.is_in_window(end));
         is_measured
     }
 
     /// Records the time until a timeout as a lower bound of the latency.
-    fn record_if_timed_out(&mut self, plan: &LoadPlan, pacer: &Pacer, due: Instant) {
+    fn record_if_timed_out(&mut self, plan: &LoadPlan, window: &MeasuredWindow, due: Instant) {
         let end = clock::monotonic();
         let time = end.saturating_duration_since(due);
-        if time >= self.target.client.timeout() && pacer.should_record(due, end) {
+        if time >= self.target.client.timeout() && window.should_record(due, end) {
             self.result.record_unanswered(plan.operation, time, 1);
         }
     }
 
-    async fn measure_issue(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> Option<String> {
+    async fn measure_issue(
+        &mut self,
+        window: &MeasuredWindow,
+        slot: ScheduleSlot,
+    ) -> Option<String> {
         let ticket = self.issue(slot.index).await?;
         let end = clock::monotonic();
         let time = end.duration_since(slot.due);
-        if self.record_success(pacer, slot, end, time) {
+        if self.record_success(window, slot, end, time) {
             self.result.issue.record(time);
         }
         Some(ticket)
@@ -193,7 +201,12 @@ impl LoadWorker {
 
     /// Requests a ticket and validates it. The ticket request is not timed if the plan measures
     /// only validations.
-    async fn measure_pair(&mut self, plan: &LoadPlan, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+    async fn measure_pair(
+        &mut self,
+        plan: &LoadPlan,
+        window: &MeasuredWindow,
+        slot: ScheduleSlot,
+    ) -> bool {
         let start_delay = clock::since(slot.due);
         let Some(ticket) = self.issue(slot.index).await else {
             return false;
@@ -210,7 +223,7 @@ impl LoadWorker {
         } else {
             start_delay + elapsed
         };
-        if self.record_success(pacer, slot, end, time) {
+        if self.record_success(window, slot, end, time) {
             if is_pair {
                 self.result.issue.record(issued_at.duration_since(slot.due));
             }
@@ -250,19 +263,19 @@ impl LoadWorker {
         self.result
     }
 
-    async fn measure_login(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+    async fn measure_login(&mut self, window: &MeasuredWindow, slot: ScheduleSlot) -> bool {
         let mut user = VirtualUser::new(&self.target.harness);
         let response = self.target.harness.try_login(&mut user).await;
         let end = clock::monotonic();
         let is_correct = verify::login(&mut self.result.tally, response);
         if is_correct {
-            self.record_success(pacer, slot, end, end.duration_since(slot.due));
+            self.record_success(window, slot, end, end.duration_since(slot.due));
         }
         is_correct
     }
 
     /// Creating the session is not part of the measurement.
-    async fn measure_logout(&mut self, pacer: &Pacer, slot: ScheduleSlot) -> bool {
+    async fn measure_logout(&mut self, window: &MeasuredWindow, slot: ScheduleSlot) -> bool {
         let start_delay = clock::since(slot.due);
         let Some(user) = self.create_session().await else {
             return false;
@@ -271,7 +284,7 @@ impl LoadWorker {
         let is_correct = self.end_session(&user).await;
         let end = clock::monotonic();
         if is_correct {
-            self.record_success(pacer, slot, end, start_delay + end.duration_since(start));
+            self.record_success(window, slot, end, start_delay + end.duration_since(start));
         }
         is_correct
     }
@@ -321,16 +334,10 @@ impl LoadWorker {
             .await;
         let response = read_ticket(reply, url);
         pending.end(|history| virtual_user::ticket_outcome(history, &response));
-        let ticket = verify::ticket(&mut self.result.tally, response)?;
-        if let Some(issued) = &self.target.issued
-            && !issued.insert(&ticket)
-        {
-            let message = || cas::mask(&ticket);
-            self.result
-                .tally
-                .record_failure(FailureKind::IssuedTwice, message);
+        match &self.target.issued {
+            Some(issued) => verify::unique_ticket(&mut self.result.tally, response, issued),
+            None => verify::ticket(&mut self.result.tally, response),
         }
-        Some(ticket)
     }
 
     /// Validates `ticket` at the server that is `step` positions after the issuer.
