@@ -9,6 +9,9 @@
 
 use std::time::{Duration, Instant};
 
+/// The pause between two checks of a condition.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The monotonic clock, for intervals.
 pub fn monotonic() -> Instant {
     Instant::now()
@@ -29,9 +32,22 @@ pub async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// Like [`pause`], for cleanup outside the async runtime.
+/// Like [`sleep`], for cleanup outside the async runtime.
 pub fn sleep_blocking(time: Duration) {
     std::thread::park_timeout(time);
+}
+
+/// Repeats `attempt` until it succeeds. After `deadline`, returns its last error.
+pub(crate) async fn retry_until<T, F: Future<Output = anyhow::Result<T>>>(
+    deadline: Instant,
+    attempt: impl Fn() -> F,
+) -> anyhow::Result<T> {
+    loop {
+        match attempt().await {
+            Err(_) if monotonic() <= deadline => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
 }
 
 /// Wall time as RFC 3339 in UTC, whole seconds, for reports.

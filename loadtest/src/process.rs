@@ -1,4 +1,11 @@
-//! Reads the CPU time and memory of a local process from `/proc`.
+//! Starts local processes, and reads their CPU time and memory from `/proc`.
+
+use std::fs::File;
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::Context;
+use tokio::process::Command;
 
 use crate::run::build::as_f64;
 
@@ -9,6 +16,17 @@ pub struct ProcessUsage {
     pub cpu_s: f64,
     /// Resident bytes.
     pub resident: f64,
+}
+
+/// Returns a command that appends its output to `log`. It runs in its own process group, so that
+/// an interrupt of this program does not reach it.
+pub(crate) fn background_command(program: &Path, log: &Path) -> anyhow::Result<Command> {
+    let output = File::options().create(true).append(true).open(log);
+    let output = output.with_context(|| format!("cannot write {}", log.display()))?;
+    let mut command = Command::new(program);
+    command.stdin(Stdio::null()).process_group(0);
+    command.stdout(output.try_clone()?).stderr(output);
+    Ok(command)
 }
 
 /// Returns `None` if the process does not exist or its `stat` file cannot be parsed.

@@ -115,6 +115,16 @@ impl ResponseTally {
         self.failures.values().sum()
     }
 
+    /// Returns the number of requests, whatever their outcome.
+    pub fn total(&self) -> u64 {
+        self.correct + self.failure_count()
+    }
+
+    /// Returns how many failures an error budget of `percent` allows.
+    pub fn allowed_failures(&self, percent: u64) -> u64 {
+        self.total() * percent / 100
+    }
+
     /// Returns the number of responses that were incorrect rather than missing.
     pub fn incorrect_count(&self) -> u64 {
         self.failures

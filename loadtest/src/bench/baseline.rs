@@ -164,16 +164,13 @@ fn free_port() -> anyhow::Result<u16> {
 
 async fn wait_for_port(port: u16) -> anyhow::Result<()> {
     let deadline = clock::monotonic() + PROCESS_TIMEOUT;
-    while tokio::net::TcpStream::connect(("127.0.0.1", port))
-        .await
-        .is_err()
-    {
-        if clock::monotonic() > deadline {
-            bail!("nothing answers at port {port}");
-        }
-        clock::sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+    let connect = || async {
+        let stream = tokio::net::TcpStream::connect(("127.0.0.1", port))
+            .await
+            .ok();
+        stream.with_context(|| format!("nothing answers at port {port}"))
+    };
+    clock::retry_until(deadline, connect).await.map(drop)
 }
 
 /// Replaces the node addresses in an nginx configuration with `ports`, and its listening port with

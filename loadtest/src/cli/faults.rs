@@ -8,7 +8,8 @@ use clap::{Args, Subcommand, ValueEnum as _};
 use super::output::OutputArgs;
 use super::site::SiteArgs;
 use super::{CommonArgs, check_positive, close_history, open_cluster, start_history};
-use crate::faults::{self, report::FaultReport};
+use crate::faults::refill::BootstrapLimits;
+use crate::faults::{self, FaultTest, report::FaultReport};
 use crate::nemesis::Nemesis;
 
 #[derive(Debug, Args)]
@@ -109,21 +110,15 @@ pub(super) async fn run(command: FaultsCommand) -> anyhow::Result<bool> {
     };
     check_positive("rate", plan.pairs_per_second)?;
     check_positive("sign-ins", plan.sign_ins_per_second)?;
-    let report = match &command {
-        FaultsCommand::Kill { .. } => faults::kill::run(&harness, &plan, environment).await?,
-        FaultsCommand::Stop { seconds, .. } => {
-            let pause = Duration::from_secs(*seconds);
-            faults::stop::run(&harness, &plan, pause, environment).await?
-        }
-        FaultsCommand::Refill { within, times, .. } => {
-            let max_duration = Duration::from_secs_f64(check_positive("within", *within)?);
-            let limits = faults::refill::BootstrapLimits {
-                max_duration,
-                repetitions: *times,
-            };
-            faults::refill::run(&harness, &plan, limits, environment).await?
-        }
+    let test = match &command {
+        FaultsCommand::Kill { .. } => FaultTest::Kill,
+        FaultsCommand::Stop { seconds, .. } => FaultTest::Stop(Duration::from_secs(*seconds)),
+        FaultsCommand::Refill { within, times, .. } => FaultTest::Refill(BootstrapLimits {
+            max_duration: Duration::from_secs_f64(check_positive("within", *within)?),
+            repetitions: *times,
+        }),
     };
+    let report = faults::run(&harness, &plan, test, environment).await?;
     close_history(recorder, arguments.history.as_deref())?;
     output_report(&report, arguments)?;
     Ok(report.passed)

@@ -2,20 +2,18 @@
 //!
 //! Logins and pairs of ticket request and validation run in an open loop at fixed rates.
 //! Acknowledged sessions are kept for later checks. Results are collected per interval with
-//! [`Load::window`].
+//! [`BackgroundLoad::take_window`].
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
-use super::FaultOptions;
 use super::timeline::FaultTimeline;
 use crate::cas::TicketResponse;
 use crate::clock;
 use crate::harness::Harness;
 use crate::histogram::LatencyHistogram;
-use crate::history::FaultPhase;
 use crate::impact::{HttpExchange, ImpactEvent, LoginProtocol, LoginStep, ReplyKind, UserEffect};
 use crate::issued::IssuedTickets;
 use crate::lock::lock;
@@ -36,7 +34,15 @@ const PROBES_PER_SECOND: f64 = 2.0;
 /// The ticket lifetime of ten seconds, plus clock tolerance and a margin.
 const EXPIRED_TICKET_AGE: Duration = Duration::from_millis(12_500);
 
-/// A running load.
+/// The settings of the load.
+#[derive(Debug, Clone, Copy)]
+pub struct FaultLoadPlan {
+    pub pairs_per_second: f64,
+    pub logins_per_second: f64,
+    pub seed: u64,
+}
+
+/// A running load at one proxy.
 pub struct BackgroundLoad {
     shared: Arc<LoadState>,
     pairs: WorkerPool<PairWorker>,
@@ -87,7 +93,7 @@ impl LoadWindow {
 
 impl BackgroundLoad {
     /// Starts the load over these sessions.
-    pub fn start(harness: &Harness, plan: &FaultOptions, sessions: Vec<VirtualUser>) -> Self {
+    pub fn start(harness: &Harness, plan: FaultLoadPlan, sessions: Vec<VirtualUser>) -> Self {
         let shared = Arc::new(LoadState {
             harness: harness.clone(),
             sessions: Mutex::new(sessions),
@@ -107,7 +113,7 @@ impl BackgroundLoad {
         });
         Self {
             pairs: WorkerPool::start(RequestSchedule::new(Some(plan.pairs_per_second)), pairs),
-            logins: WorkerPool::start(RequestSchedule::new(Some(plan.sign_ins_per_second)), logins),
+            logins: WorkerPool::start(RequestSchedule::new(Some(plan.logins_per_second)), logins),
             shared,
             probes,
         }
@@ -120,12 +126,6 @@ impl BackgroundLoad {
 
     pub fn timeline(&self) -> Arc<FaultTimeline> {
         Arc::clone(&self.shared.timeline)
-    }
-
-    /// Records the start or end of a fault in the history and the timeline.
-    pub fn mark_fault(&self, fault: &str, phase: FaultPhase) {
-        self.shared.harness.history.mark_fault(fault, phase);
-        self.shared.timeline.mark_fault(fault, phase);
     }
 
     /// The sessions acknowledged so far.

@@ -2,35 +2,32 @@
 //!
 //! After each step, every acknowledged session is checked on every live node. A run fails if a
 //! session is lost, a response is incorrect, or logins do not recover in time. Valid tickets may be
-//! refused only when a quorum was lost. For network faults, see [`crate::mark_fault`].
+//! refused only when a quorum was lost. For network faults, see [`crate::nemesis`].
 
-pub mod kill;
 pub mod load;
 pub mod nodes;
 pub mod races;
+pub mod readiness;
 pub mod refill;
 pub mod report;
-mod runner;
+pub(crate) mod runner;
 pub mod sessions;
-pub mod stop;
+mod steps;
 pub mod timeline;
 pub mod visits;
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 
 use crate::cli::parsers;
-use crate::clock;
-use crate::harness::Harness;
-use crate::virtual_user::{LoginResponse, VirtualUser};
+pub use steps::{FaultTest, run};
 
 /// Logins must work again this soon after a node fails.
 pub const MAX_LOGIN_OUTAGE: Duration = Duration::from_secs(3);
-pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What every fault run needs to know.
+/// The options of a fault test on a running cluster.
 #[derive(Debug, Clone, Args)]
 pub struct FaultOptions {
     /// Binary that restarts killed nodes
@@ -54,49 +51,4 @@ pub struct FaultOptions {
     /// Seed of random choices.
     #[arg(skip)]
     pub seed: u64,
-}
-
-/// Returns the time from `since` until a new login succeeds, or `None` on timeout.
-pub(crate) async fn time_to_first_login(
-    harness: &Harness,
-    since: Instant,
-    timeout: Duration,
-) -> Option<Duration> {
-    let mut attempts = tokio::task::JoinSet::new();
-    let deadline = since + timeout;
-    loop {
-        let harness = harness.clone();
-        // Attempts overlap, so that one hanging at a dead node does not delay the result.
-        attempts.spawn(async move {
-            let mut user = VirtualUser::new(&harness);
-            harness.try_login(&mut user).await
-        });
-        let next = clock::monotonic() + 4 * PROBE_INTERVAL;
-        tokio::select! {
-            () = clock::sleep_until(next) => {}
-            Some(Ok(LoginResponse::Success)) = attempts.join_next() => {
-                return Some(clock::since(since));
-            }
-        }
-        if clock::monotonic() >= deadline {
-            return None;
-        }
-    }
-}
-
-/// Returns the time until `/ready` responds with 200, or `None` on timeout.
-pub(crate) async fn wait_until_ready(
-    harness: &Harness,
-    ops_url: &str,
-    timeout: Duration,
-) -> Option<Duration> {
-    let ready_url = format!("{ops_url}/ready");
-    let started = clock::monotonic();
-    while clock::since(started) < timeout {
-        if harness.client.fetch_ok(&ready_url).await.is_some() {
-            return Some(clock::since(started));
-        }
-        clock::sleep(PROBE_INTERVAL).await;
-    }
-    None
 }

@@ -3,17 +3,13 @@
 //! Process ids can be reused, so a process is signaled only if its command line names the node's
 //! configuration file.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::wait_until_ready;
 use crate::cluster::NodeInfo;
-use crate::harness::Harness;
+use crate::process::background_command;
 
 /// The process of one node.
 #[derive(Debug, Clone)]
@@ -44,13 +40,13 @@ impl NodeProcess {
     }
 
     fn config(&self) -> anyhow::Result<&Path> {
-        match &self.node.config {
-            Some(config) => Ok(config),
-            None => bail!(
+        let message = || {
+            format!(
                 "{}: cluster.json names no configuration file",
                 self.node.name
-            ),
-        }
+            )
+        };
+        self.node.config.as_deref().with_context(message)
     }
 
     fn verified_pid(&self) -> anyhow::Result<Pid> {
@@ -89,27 +85,6 @@ impl NodeProcess {
         Ok(PauseGuard { process: self })
     }
 
-    /// Restarts the node and returns the time until it was ready.
-    ///
-    /// # Errors
-    /// Fails if the node does not start or is not ready within `timeout`.
-    pub async fn restart(
-        &mut self,
-        harness: &Harness,
-        castor: &Path,
-        timeout: Duration,
-    ) -> anyhow::Result<Duration> {
-        let log = self.spawn(castor)?;
-        match wait_until_ready(harness, &self.node.ops_url, timeout).await {
-            Some(time) => Ok(time),
-            None => bail!(
-                "{} is not ready after {timeout:?}: see {}",
-                self.node.name,
-                log.display()
-            ),
-        }
-    }
-
     /// Starts the node and returns the path of its log.
     ///
     /// # Errors
@@ -117,22 +92,9 @@ impl NodeProcess {
     pub fn spawn(&mut self, castor: &Path) -> anyhow::Result<PathBuf> {
         let config = self.config()?.to_owned();
         let log = config.with_extension("restart.log");
-        let output = File::options()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .with_context(|| format!("cannot write {}", log.display()))?;
-        let mut command = tokio::process::Command::new(castor);
-        command
+        let mut child = background_command(castor, &log)?
             .args(["serve", "--config"])
             .arg(&config)
-            .stdin(Stdio::null())
-            .stdout(output.try_clone()?)
-            .stderr(output)
-            // In its own process group, so that an interrupt of this program does not stop the
-            // cluster.
-            .process_group(0);
-        let mut child = command
             .spawn()
             .with_context(|| format!("cannot start {} (see --castor)", castor.display()))?;
         self.pid = child.id().context("the node ended at once")?;

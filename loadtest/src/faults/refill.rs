@@ -14,12 +14,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::Value;
 
-use super::FaultOptions;
-use super::report::{FaultReport, FaultStep, millis};
-use super::runner::FaultRunner;
+use super::report::{ErrorBudget, millis};
+use super::steps::RunningCluster;
 use crate::clock;
 use crate::cluster::NodeInfo;
-use crate::environment::RunEnvironment;
 use crate::harness::Harness;
 use crate::history::FaultPhase;
 use crate::http::HttpRequest;
@@ -53,73 +51,79 @@ struct BootstrapResult {
     donor_died: bool,
 }
 
-struct RefillTest<'a> {
-    runner: FaultRunner<'a>,
+pub(super) async fn run(
+    cluster: &mut RunningCluster<'_>,
     limits: BootstrapLimits,
+) -> anyhow::Result<()> {
+    let last = cluster.processes.len() - 1;
+    let (stop, timeout) = (&cluster.runner.harness.stop, cluster.plan.ready_within);
+    cluster.run_baseline().await;
+    for _ in (0..limits.repetitions).take_while(|_| !stop.is_set()) {
+        cluster.kill(&[last], timeout).await?;
+        cluster.run_bootstrap(last, &[], None, limits).await?;
+    }
+    if stop.is_set() {
+        return Ok(());
+    }
+    // Kill all nodes but the first, so that each restart has one more donor than the previous one.
+    let others: Vec<usize> = (1..=last).rev().collect();
+    cluster.kill(&others, timeout).await?;
+    for (started, index) in others.iter().enumerate() {
+        let dead = others.get(started + 1..).unwrap_or_default();
+        cluster.run_bootstrap(*index, dead, None, limits).await?;
+    }
+    if stop.is_set() {
+        return Ok(());
+    }
+    cluster.kill(&[last], timeout).await?;
+    cluster.run_bootstrap(last, &[1], Some(1), limits).await?;
+    cluster.run_bootstrap(1, &[], None, limits).await
 }
 
-/// Runs the test.
-///
-/// # Errors
-/// Fails if the cluster is unhealthy at the start, or a node cannot be killed or restarted.
-pub async fn run(
-    harness: &Harness,
-    plan: &FaultOptions,
-    limits: BootstrapLimits,
-    environment: RunEnvironment,
-) -> anyhow::Result<FaultReport> {
-    let too_few_message = "this test needs at least three nodes (castor demo)";
-    let mut runner = FaultRunner::start(harness, plan, 3, too_few_message).await?;
-    runner.describe_scope = |_| "of users".to_owned();
-    let mut run = RefillTest { runner, limits };
-    let result = run.run_steps().await;
-    run.runner
-        .finish("faults refill", result, environment)
-        .await
-}
-
-impl RefillTest<'_> {
-    async fn run_steps(&mut self) -> anyhow::Result<()> {
-        let last = self.runner.processes.len() - 1;
-        let stop = self.runner.harness.stop.clone();
-        self.runner.run_baseline().await;
-        for _ in 0..self.limits.repetitions {
-            if stop.is_set() {
-                return Ok(());
-            }
-            self.kill(&[last]).await?;
-            let bootstrap = self.start(last, None).await?;
-            self.record_bootstrap(last, &[], &bootstrap).await;
+impl RunningCluster<'_> {
+    /// Starts a node and records the step. `dead` are the nodes that are down afterwards.
+    async fn run_bootstrap(
+        &mut self,
+        index: usize,
+        dead: &[usize],
+        donor: Option<usize>,
+        limits: BootstrapLimits,
+    ) -> anyhow::Result<()> {
+        let bootstrap = self.start(index, donor).await?;
+        clock::sleep(self.plan.observe).await;
+        let donors = self.processes.len() - 1 - dead.len();
+        let name = format!(
+            "{} synced {} sessions from {donors}{}",
+            self.processes[index].node.name,
+            bootstrap.sessions,
+            if bootstrap.donor_died {
+                " after a source died"
+            } else {
+                ""
+            },
+        );
+        let mut step = self.end_step(&name, dead).await;
+        step.ready_after_ms = Some(millis(bootstrap.duration));
+        if bootstrap.donor_died {
+            step.budget = ErrorBudget::Majority;
         }
-        if stop.is_set() {
-            return Ok(());
+        let mut step = step.evaluate();
+        if bootstrap.duration > limits.max_duration {
+            let (elapsed, limit) = (millis(bootstrap.duration), millis(limits.max_duration));
+            let message = format!("ready after {elapsed} ms instead of {limit} ms");
+            step.failures.push(message);
         }
-        // Kill all nodes but the first, so that each restart has one more donor than the previous
-        // one.
-        let others: Vec<usize> = (1..=last).rev().collect();
-        self.kill(&others).await?;
-        for (started, index) in others.iter().enumerate() {
-            let bootstrap = self.start(*index, None).await?;
-            let still_dead = others.get(started + 1..).unwrap_or_default();
-            self.record_bootstrap(*index, still_dead, &bootstrap).await;
+        if bootstrap.duration > PROGRESS_REQUIRED_AFTER
+            && (bootstrap.progress_updates < 2 || bootstrap.status_line.is_none())
+        {
+            let message = "/status or castor status did not show the progress";
+            step.failures.push(message.to_owned());
         }
-        if stop.is_set() {
-            return Ok(());
-        }
-        self.kill(&[last]).await?;
-        let bootstrap = self.start(last, Some(1)).await?;
-        self.record_bootstrap(last, &[1], &bootstrap).await;
-        let donor_bootstrap = self.start(1, None).await?;
-        self.record_bootstrap(1, &[], &donor_bootstrap).await;
+        self.record_step(step);
         Ok(())
     }
 
-    async fn kill(&mut self, victims: &[usize]) -> anyhow::Result<()> {
-        let limit = self.runner.plan.ready_within;
-        self.runner.kill(victims, limit, false).await.map(|_| ())
-    }
-
-    /// Starts a node and watches it until it is ready; `donor` is killed meanwhile.
+    /// Starts a node and checks that it has all sessions when it is ready.
     async fn start(
         &mut self,
         index: usize,
@@ -129,49 +133,11 @@ impl RefillTest<'_> {
             .session_count(0)
             .await
             .context("the first node does not report its number of sessions")?;
-        let node = self.runner.processes[index].node.clone();
-        let ready = format!("{}/ready", node.ops_url);
+        let node = self.processes[index].node.clone();
         let nemesis = format!("start {}", node.name);
-        self.runner.load.mark_fault(&nemesis, FaultPhase::Begin);
-        let started = clock::monotonic();
-        self.runner.processes[index].spawn(&self.runner.plan.castor)?;
-        let mut result = BootstrapResult::default();
-        let (mut next_status, mut last) = (started, 0);
-        loop {
-            if self.runner.harness.client.fetch_ok(&ready).await.is_some() {
-                result.duration = clock::since(started);
-                break;
-            }
-            let now = clock::monotonic();
-            if now.duration_since(started) > self.runner.plan.ready_within {
-                bail!(
-                    "{} is not ready after {:?}",
-                    node.name,
-                    self.runner.plan.ready_within
-                );
-            }
-            if now >= next_status {
-                next_status = now + STATUS_POLL_INTERVAL;
-                let (shards, entries) = self.progress(&node).await;
-                result.progress_updates += usize::from(entries > last);
-                last = last.max(entries);
-                if entries > 0 && result.status_line.is_none() {
-                    result.status_line = read_status_line(&self.runner.plan.castor, &node).await;
-                }
-                if let Some(donor) =
-                    donor.filter(|_| !result.donor_died && shards >= KILL_DONOR_AT_SHARDS)
-                {
-                    self.runner.processes[donor].kill()?;
-                    result.donor_died = true;
-                    print_status(&format!(
-                        "{} killed at {shards} of 256 shards",
-                        self.runner.node_names(&[donor])
-                    ));
-                }
-            }
-            clock::sleep(READY_POLL_INTERVAL).await;
-        }
-        self.runner.load.mark_fault(&nemesis, FaultPhase::End);
+        self.runner.mark_fault(&nemesis, FaultPhase::Begin);
+        let mut result = self.watch_bootstrap(index, donor).await?;
+        self.runner.mark_fault(&nemesis, FaultPhase::End);
         result.sessions = self
             .session_count(index)
             .await
@@ -200,6 +166,54 @@ impl RefillTest<'_> {
         Ok(result)
     }
 
+    /// Spawns a node and polls it until it is ready. Kills `donor` during the transfer.
+    async fn watch_bootstrap(
+        &mut self,
+        index: usize,
+        donor: Option<usize>,
+    ) -> anyhow::Result<BootstrapResult> {
+        let node = self.processes[index].node.clone();
+        let ready = format!("{}/ready", node.ops_url);
+        let started = clock::monotonic();
+        self.processes[index].spawn(&self.plan.castor)?;
+        let mut result = BootstrapResult::default();
+        let (mut next_status, mut last) = (started, 0);
+        loop {
+            if self.runner.harness.client.fetch_ok(&ready).await.is_some() {
+                result.duration = clock::since(started);
+                return Ok(result);
+            }
+            let now = clock::monotonic();
+            if now.duration_since(started) > self.plan.ready_within {
+                bail!(
+                    "{} is not ready after {:?}",
+                    node.name,
+                    self.plan.ready_within
+                );
+            }
+            if now >= next_status {
+                next_status = now + STATUS_POLL_INTERVAL;
+                let (shards, entries) = self.progress(&node).await;
+                result.progress_updates += usize::from(entries > last);
+                last = last.max(entries);
+                if entries > 0 && result.status_line.is_none() {
+                    result.status_line = read_status_line(&self.plan.castor, &node).await;
+                }
+                if let Some(donor) =
+                    donor.filter(|_| !result.donor_died && shards >= KILL_DONOR_AT_SHARDS)
+                {
+                    self.processes[donor].kill()?;
+                    result.donor_died = true;
+                    print_status(&format!(
+                        "{} killed at {shards} of 256 shards",
+                        self.node_names(&[donor])
+                    ));
+                }
+            }
+            clock::sleep(READY_POLL_INTERVAL).await;
+        }
+    }
+
     /// Returns the shards and entries that a bootstrapping node has received.
     async fn progress(&self, node: &NodeInfo) -> (u64, u64) {
         let status = fetch_status(self.runner.harness, node)
@@ -210,47 +224,8 @@ impl RefillTest<'_> {
     }
 
     async fn session_count(&self, index: usize) -> Option<u64> {
-        let status = fetch_status(self.runner.harness, &self.runner.processes[index].node).await?;
+        let status = fetch_status(self.runner.harness, &self.processes[index].node).await?;
         status["tickets"]["tgt"].as_u64()
-    }
-
-    async fn record_bootstrap(
-        &mut self,
-        index: usize,
-        dead: &[usize],
-        bootstrap: &BootstrapResult,
-    ) {
-        self.runner.observe(clock::monotonic()).await;
-        let check = self.runner.check_sessions(dead).await;
-        let donors = self.runner.processes.len() - 1 - dead.len();
-        let name = format!(
-            "{} synced {} sessions from {donors}{}",
-            self.runner.processes[index].node.name,
-            bootstrap.sessions,
-            if bootstrap.donor_died {
-                " after a source died"
-            } else {
-                ""
-            },
-        );
-        let mut step = FaultStep::new(name, self.runner.load.take_window(), check);
-        step.ready_after_ms = Some(millis(bootstrap.duration));
-        if bootstrap.donor_died {
-            step.budget = self.runner.error_budget(self.runner.processes.len());
-        }
-        let mut step = step.evaluate();
-        if bootstrap.duration > self.limits.max_duration {
-            let (elapsed, limit) = (millis(bootstrap.duration), millis(self.limits.max_duration));
-            let message = format!("ready after {elapsed} ms instead of {limit} ms");
-            step.failures.push(message);
-        }
-        if bootstrap.duration > PROGRESS_REQUIRED_AFTER
-            && (bootstrap.progress_updates < 2 || bootstrap.status_line.is_none())
-        {
-            let message = "/status or castor status did not show the progress";
-            step.failures.push(message.to_owned());
-        }
-        self.runner.record_step(step);
     }
 }
 

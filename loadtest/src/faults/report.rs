@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use super::MAX_LOGIN_OUTAGE;
 use super::load::LoadWindow;
 use super::sessions::SessionCheck;
 use super::timeline::FaultTimeline;
-use super::{FaultOptions, MAX_LOGIN_OUTAGE};
 use crate::environment::RunEnvironment;
 use crate::report;
 use crate::run::build::as_f64;
@@ -18,11 +18,12 @@ use crate::run::{ReportTable, RunCompletion, RunKind, RunRecord, RunVerdict, Tab
 use crate::verify::{FailureKind, ResponseTally};
 
 /// How many requests may fail or be refused in a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorBudget {
     /// No request may fail.
     #[serde(rename = "nothing")]
+    #[default]
     NoFault,
     /// Up to [`MINORITY_PERCENT`], while fewer than half of the nodes are down.
     Minority,
@@ -48,7 +49,7 @@ impl ErrorBudget {
 }
 
 /// One step of a run.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct FaultStep {
     /// The fault.
     pub name: String,
@@ -77,31 +78,12 @@ pub struct FaultStep {
 }
 
 impl FaultStep {
-    /// Creates a step that has not been evaluated yet.
-    pub fn new(name: impl Into<String>, window: LoadWindow, session_check: SessionCheck) -> Self {
-        Self {
-            name: name.into(),
-            sign_in_after_ms: None,
-            sign_ins_failed_until_ms: 0,
-            ready_after_ms: None,
-            window,
-            session_check,
-            ready_probes: 0,
-            ready_failures: 0,
-            budget: ErrorBudget::NoFault,
-            probed: false,
-            failures: Vec::new(),
-        }
-    }
-
     /// Records when logins recovered from a fault at `since`. The step fails if this took longer
     /// than [`MAX_LOGIN_OUTAGE`].
     pub fn record_login_recovery(&mut self, since: Instant, first: Option<Duration>) {
         self.sign_in_after_ms = first.map(millis);
         let last = self.window.failed_logins.iter().max();
-        let until = last.map_or(Duration::ZERO, |percentile| {
-            percentile.saturating_duration_since(since)
-        });
+        let until = last.map_or(Duration::ZERO, |last| last.saturating_duration_since(since));
         self.sign_ins_failed_until_ms = millis(until);
         if first.is_none_or(|time| time > MAX_LOGIN_OUTAGE) || until > MAX_LOGIN_OUTAGE {
             self.failures.push(format!(
@@ -154,9 +136,9 @@ impl FaultStep {
         let tally = &self.window.tally;
         let missing = tally.count(FailureKind::Unavailable) + tally.count(FailureKind::NoResponse);
         let failed = missing + tally.count(FailureKind::Refused);
-        let total = tally.correct + tally.failure_count();
+        let total = tally.total();
         let percent = self.budget.percent();
-        if failed * 100 > total * percent {
+        if failed > tally.allowed_failures(percent) {
             self.failures.push(format!(
                 "{failed} of {total} answers refused a live ticket, were 5xx or did not come; \
                  allowed are {percent} %"
@@ -180,30 +162,10 @@ pub struct FaultReport {
     pub environment: RunEnvironment,
     pub ended: RunCompletion,
     #[serde(skip)]
-    timeline: Arc<FaultTimeline>,
+    pub(super) timeline: Arc<FaultTimeline>,
 }
 
 impl FaultReport {
-    /// Builds the report after the load has stopped.
-    pub fn new(
-        run: &'static str,
-        plan: &FaultOptions,
-        steps: Vec<FaultStep>,
-        environment: RunEnvironment,
-        (timeline, ended): (Arc<FaultTimeline>, RunCompletion),
-    ) -> Self {
-        Self {
-            run,
-            passed: steps.iter().all(|step| step.failures.is_empty()),
-            pairs_per_second: plan.pairs_per_second,
-            sign_ins_per_second: plan.sign_ins_per_second,
-            steps,
-            environment,
-            ended,
-            timeline,
-        }
-    }
-
     pub fn markdown(&self) -> String {
         report::render_markdown(&[self.to_record()])
     }

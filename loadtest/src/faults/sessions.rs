@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::PROBE_INTERVAL;
 use crate::cas::TicketResponse;
 use crate::cluster::NodeInfo;
 use crate::harness::Harness;
@@ -93,7 +92,7 @@ async fn probe_session(harness: &Harness, mut user: VirtualUser, url: &str) -> S
             TicketResponse::Ticket(_) => return SessionStatus::Alive,
             TicketResponse::LoginForm => return SessionStatus::Lost,
             _ if clock::monotonic() >= deadline => return SessionStatus::Unsettled,
-            _ => clock::sleep(PROBE_INTERVAL).await,
+            _ => clock::sleep(clock::POLL_INTERVAL).await,
         }
     }
 }

@@ -10,13 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
-use super::readiness::ReadinessWatcher;
 use super::two_sites::{self, LinkDelaySample};
 use super::{Nemesis, NemesisOptions};
 use crate::clock;
+use crate::faults::readiness::ReadinessWatcher;
 use crate::harness::Harness;
 use crate::site::TestSite;
-use crate::site::cluster::READY_TIMEOUT;
 use crate::site::switch::LinkConditions;
 
 /// Longest time for a node to drain and stop.
@@ -149,14 +148,9 @@ impl FaultInjector<'_, '_> {
         clock::sleep(self.plan.duration).await;
     }
 
-    pub(super) async fn start_and_wait(&mut self, nodes: &[usize]) -> anyhow::Result<()> {
-        for index in nodes {
-            self.site.start(*index)?;
-        }
-        for index in nodes {
-            self.site.wait_until_ready(*index, READY_TIMEOUT).await?;
-        }
-        Ok(())
+    /// From now on, one of the nodes other than `victims` must be ready.
+    fn require_ready_except(&self, victims: &[usize]) {
+        self.readiness.set_groups(&[self.all_nodes_except(victims)]);
     }
 
     /// Signals the nodes and waits for them to exit.
@@ -178,10 +172,10 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn kill(&mut self, victims: &[usize]) -> anyhow::Result<()> {
-        self.readiness.set_groups(&[self.all_nodes_except(victims)]);
+        self.require_ready_except(victims);
         self.terminate(victims, Signal::KILL).await?;
         self.hold_fault().await;
-        self.start_and_wait(victims).await
+        self.site.start_and_wait(victims).await
     }
 
     async fn rolling_restart(&mut self) -> anyhow::Result<()> {
@@ -192,8 +186,7 @@ impl FaultInjector<'_, '_> {
     }
 
     pub(super) async fn restart(&mut self, index: usize) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[index])]);
+        self.require_ready_except(&[index]);
         self.site.process(index)?.signal(Signal::TERM)?;
         let status = self
             .site
@@ -203,16 +196,15 @@ impl FaultInjector<'_, '_> {
         if !status.success() {
             bail!("a drained node ended with {status}");
         }
-        self.start_and_wait(&[index]).await
+        self.site.start_and_wait(&[index]).await
     }
 
     async fn pause(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         self.site.process(VICTIM)?.signal(Signal::STOP)?;
         clock::sleep(PAUSE_DURATION).await;
         self.site.process(VICTIM)?.signal(Signal::CONT)?;
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
+        self.site.wait_until_ready(VICTIM).await?;
         clock::sleep(self.plan.duration.saturating_sub(PAUSE_DURATION)).await;
         Ok(())
     }
@@ -249,8 +241,7 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn one_way(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         let others = TestSite::ports(&self.all_nodes_except(&[VICTIM]));
         let ports = TestSite::ports(&[VICTIM]);
         self.cut_one_way(&ports, &others, true);
@@ -281,15 +272,13 @@ impl FaultInjector<'_, '_> {
 
     /// The node dies before the cut. Otherwise it could take sessions with it that no other node has.
     async fn restart_behind_cut(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;
         self.cut(&[VICTIM], false, true);
         self.site.start(VICTIM)?;
         self.hold_fault().await;
         self.cut(&[VICTIM], false, false);
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
-        Ok(())
+        self.site.wait_until_ready(VICTIM).await
     }
 
     /// The new node joins when the firewall opens, and then leaves, so that the same checks apply as after other faults.
@@ -312,7 +301,7 @@ impl FaultInjector<'_, '_> {
         nodes: &[usize],
         ports: &[usize],
     ) -> anyhow::Result<()> {
-        self.readiness.set_groups(&[self.all_nodes_except(nodes)]);
+        self.require_ready_except(nodes);
         let others: Vec<usize> = (0..=TestSite::port(self.plan.nodes))
             .filter(|port| !ports.contains(port))
             .collect();
@@ -320,7 +309,7 @@ impl FaultInjector<'_, '_> {
         self.terminate(nodes, Signal::KILL).await?;
         self.hold_fault().await;
         self.cut_between(ports, &others, false);
-        self.start_and_wait(nodes).await
+        self.site.start_and_wait(nodes).await
     }
 
     /// DNS has been slow since the first start, when no node knew the address of a peer.
@@ -328,18 +317,15 @@ impl FaultInjector<'_, '_> {
         if !self.site.has_waited_for_dns() {
             bail!("no node asked the silent name server: nothing was tested");
         }
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;
         self.site.start(VICTIM)?;
         self.hold_fault().await;
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
-        Ok(())
+        self.site.wait_until_ready(VICTIM).await
     }
 
     async fn stop_reading_logs(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         for index in self.all_nodes() {
             self.site.log_pipe(index)?.stall()?;
         }
@@ -352,8 +338,7 @@ impl FaultInjector<'_, '_> {
         for index in self.all_nodes() {
             self.site.log_pipe(index)?.resume();
         }
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
-        Ok(())
+        self.site.wait_until_ready(VICTIM).await
     }
 
     async fn slow_lossy(&mut self) -> anyhow::Result<()> {
@@ -372,8 +357,7 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn flap(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         let deadline = clock::monotonic() + self.plan.duration;
         while clock::monotonic() < deadline {
             self.cut(&[VICTIM], false, true);
@@ -389,7 +373,8 @@ impl FaultInjector<'_, '_> {
         self.readiness.set_groups(&[]);
         for attempt in 1..=self.plan.starts {
             self.terminate(&self.all_nodes(), Signal::KILL).await?;
-            self.start_and_wait(&self.all_nodes())
+            self.site
+                .start_and_wait(&self.all_nodes())
                 .await
                 .with_context(|| format!("start {attempt}"))?;
             super::run::wait_until_converged(self.site, &self.all_nodes())
@@ -400,8 +385,7 @@ impl FaultInjector<'_, '_> {
     }
 
     async fn shift_clock(&mut self, sign: &str) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         let file = self.site.audit_folder(VICTIM).with_file_name("clock");
         std::fs::write(&file, format!("{sign}{CLOCK_SHIFT_SECS}\n"))?;
         self.hold_fault().await;
@@ -410,13 +394,11 @@ impl FaultInjector<'_, '_> {
             bail!("the node did not notice its clock: nothing was tested");
         }
         std::fs::write(&file, "+0\n")?;
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
-        Ok(())
+        self.site.wait_until_ready(VICTIM).await
     }
 
     async fn fd_limit(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         let pid = self.site.process(VICTIM)?.raw_pid()?;
         let limit = Rlimit {
             current: Some(FD_LIMIT),
@@ -429,15 +411,13 @@ impl FaultInjector<'_, '_> {
         }
         let pid = self.site.process(VICTIM)?.raw_pid()?;
         prlimit(Some(pid), Resource::Nofile, before).context("prlimit")?;
-        self.site.wait_until_ready(VICTIM, READY_TIMEOUT).await?;
-        Ok(())
+        self.site.wait_until_ready(VICTIM).await
     }
 
     /// The node starts again with too little memory and is killed by the kernel; then it gets
     /// enough.
     async fn memory_limit(&mut self) -> anyhow::Result<()> {
-        self.readiness
-            .set_groups(&[self.all_nodes_except(&[VICTIM])]);
+        self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;
         self.site.limit_memory(VICTIM, MEMORY_LIMIT_BYTES)?;
         let deadline = clock::monotonic() + self.plan.duration;
@@ -458,7 +438,7 @@ impl FaultInjector<'_, '_> {
         }
         self.site.process(VICTIM)?.kill().await?;
         self.site.node(VICTIM)?.cgroup = None;
-        self.start_and_wait(&[VICTIM]).await
+        self.site.start_and_wait(&[VICTIM]).await
     }
 
     async fn disk_full(&mut self) -> anyhow::Result<()> {
@@ -476,7 +456,7 @@ impl FaultInjector<'_, '_> {
     async fn add_remove(&mut self) -> anyhow::Result<()> {
         let new_node = self.plan.nodes;
         self.readiness.set_groups(&[self.all_nodes()]);
-        self.start_and_wait(&[new_node]).await?;
+        self.site.start_and_wait(&[new_node]).await?;
         let mut members = self.all_nodes();
         members.push(new_node);
         self.site.start_proxy(&members)?;
@@ -490,7 +470,7 @@ impl FaultInjector<'_, '_> {
         self.site.start_proxy(&remaining)?;
         self.hold_fault().await;
         // Restore the original membership, so that the usual checks apply.
-        self.start_and_wait(&[VICTIM]).await?;
+        self.site.start_and_wait(&[VICTIM]).await?;
         self.site.start_proxy(&self.all_nodes())?;
         self.terminate(&[new_node], Signal::TERM).await
     }

@@ -7,9 +7,9 @@
 //! [`run`] drives one test. The faults are in [`inject`], [`two_sites`] and [`upgrade`], and
 //! `expectation` defines what users may notice.
 
+mod evaluation;
 mod expectation;
 pub mod inject;
-pub mod readiness;
 pub mod report;
 pub mod run;
 pub mod two_sites;
@@ -28,7 +28,7 @@ use crate::site::MAX_NODES;
 /// What to do.
 #[derive(Debug, Clone, Args)]
 pub struct NemesisOptions {
-    /// Which ones, in this order.
+    /// The faults to run, in order.
     #[arg(skip)]
     pub names: Vec<Nemesis>,
     /// The castor binary
@@ -84,7 +84,7 @@ impl NemesisOptions {
     }
 }
 
-/// What can be done to a site, as the help says it.
+/// A fault for a test site. The comments of the variants are the help text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Nemesis {
     /// kill -9 of one node, and a later restart

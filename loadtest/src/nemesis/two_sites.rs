@@ -12,15 +12,14 @@ use super::inject::FaultInjector;
 use super::run::CONVERGENCE_TIMEOUT;
 use super::{Nemesis, NemesisOptions};
 use crate::clock;
-use crate::faults::load::{BackgroundLoad, LoadWindow};
-use crate::faults::timeline::FaultTimeline;
+use crate::faults::load::{BackgroundLoad, FaultLoadPlan};
+use crate::faults::races::RaceLoad;
+use crate::faults::runner::FaultRunner;
 use crate::faults::{self, visits};
 use crate::harness::Harness;
-use crate::history::{FaultPhase, HistoryHandle};
 use crate::impact::LoginProtocol;
 use crate::logins::{LoginLoad, LoginPlan};
 use crate::site::TestSite;
-use crate::virtual_user::VirtualUser;
 
 /// One of the two sites.
 #[derive(Debug, Clone)]
@@ -137,7 +136,7 @@ pub(super) async fn wait_until_zones_known(
             if clock::monotonic() > deadline {
                 bail!("a node does not know the zones of the others: nothing was tested");
             }
-            clock::sleep(Duration::from_millis(50)).await;
+            clock::sleep(clock::POLL_INTERVAL).await;
         }
     }
     Ok(())
@@ -194,115 +193,43 @@ impl FaultInjector<'_, '_> {
     }
 }
 
-/// The load at each proxy.
-pub(super) struct ProxyLoads {
-    measured: Vec<BackgroundLoad>,
-    /// The load at the site that will be lost. Its responses are not measured.
-    at_lost_site: Option<BackgroundLoad>,
-    /// OIDC, SAML and MFA logins at the measured proxies.
-    logins: Vec<LoginLoad>,
-}
-
-impl ProxyLoads {
-    /// Creates sessions, through the proxy that will be lost if there is one, and starts using them
-    /// at all proxies.
-    pub(super) async fn start(
-        harness: &Harness,
-        plan: &NemesisOptions,
-        nemesis: Nemesis,
-        load: &faults::FaultOptions,
-        logins: Option<LoginPlan>,
-    ) -> anyhow::Result<(Self, Vec<VirtualUser>)> {
-        let (ports, lost) = nemesis.proxy_ports(plan.nodes);
-        let harness_at = |port: usize| harness.with_proxy(TestSite::proxy_url(port));
-        let lost = lost.map(harness_at);
-        let measured: Vec<Harness> = ports.iter().copied().map(harness_at).collect();
-        let first = lost.as_ref().or(measured.first()).unwrap_or(harness);
-        let users = first.create_sessions(plan.sessions).await?;
-        let start_load = |harness: &Harness| BackgroundLoad::start(harness, load, users.clone());
-        let start_logins = |port: &usize| {
-            // The first two of the three voters are at the site of the first proxy.
-            let mfa = match *port {
-                TestSite::PROXY_PORT => LoginProtocol::Mfa,
-                _ => LoginProtocol::MfaWithoutQuorum,
-            };
-            Some(LoginLoad::start(&harness_at(*port), logins?, mfa))
+/// Creates sessions, through the proxy that will be lost if there is one, and starts using them at
+/// all proxies and in the races.
+pub(super) async fn start_loads<'a>(
+    harness: &'a Harness,
+    plan: &NemesisOptions,
+    nemesis: Nemesis,
+    logins: Option<LoginPlan>,
+) -> anyhow::Result<(FaultRunner<'a>, Option<RaceLoad>)> {
+    let load = FaultLoadPlan {
+        pairs_per_second: plan.rate,
+        logins_per_second: 2.0,
+        seed: plan.seed.unwrap_or_default(),
+    };
+    let (ports, lost) = nemesis.proxy_ports(plan.nodes);
+    let harness_at = |port: usize| harness.with_proxy(TestSite::proxy_url(port));
+    let lost = lost.map(harness_at);
+    let measured: Vec<Harness> = ports.iter().copied().map(harness_at).collect();
+    let first = lost.as_ref().or(measured.first()).unwrap_or(harness);
+    let users = first.create_sessions(plan.sessions).await?;
+    let start_load = |harness: &Harness| BackgroundLoad::start(harness, load, users.clone());
+    let start_logins = |port: &usize| {
+        // The first two of the three voters are at the site of the first proxy.
+        let mfa = match *port {
+            TestSite::PROXY_PORT => LoginProtocol::Mfa,
+            _ => LoginProtocol::MfaWithoutQuorum,
         };
-        let loads = Self {
-            logins: ports.iter().filter_map(start_logins).collect(),
-            measured: measured.iter().map(start_load).collect(),
-            at_lost_site: lost.as_ref().map(start_load),
-        };
-        Ok((loads, users))
-    }
-
-    /// Marks the start of the fault and stops sending to the site that is lost.
-    pub(super) fn begin_fault(&self, history: &HistoryHandle, name: &str) {
-        self.at_lost_site
-            .iter()
-            .for_each(BackgroundLoad::stop_sending);
-        self.mark_fault(history, name, FaultPhase::Begin);
-    }
-
-    pub(super) fn mark_fault(&self, history: &HistoryHandle, name: &str, phase: FaultPhase) {
-        history.mark_fault(name, phase);
-        let timelines = self.measured.iter().map(BackgroundLoad::timeline);
-        timelines.for_each(|timeline| timeline.mark_fault(name, phase));
-    }
-
-    /// Returns the measured results since the previous call.
-    pub(super) fn take_window(&self) -> LoadWindow {
-        let mut window = merge_windows(self.measured.iter().map(BackgroundLoad::take_window));
-        let events = self.logins.iter().flat_map(LoginLoad::take_events);
-        window.events.extend(events);
-        window
-    }
-
-    /// All sessions acknowledged so far, those of a lost site included.
-    pub(super) fn sessions(&self) -> Vec<VirtualUser> {
-        let loads = self.measured.iter().chain(&self.at_lost_site);
-        let logins = self.logins.iter().flat_map(LoginLoad::sessions);
-        loads
-            .flat_map(BackgroundLoad::sessions)
-            .chain(logins)
-            .collect()
-    }
-
-    /// Returns the timeline of the first measured proxy.
-    pub(super) fn timeline(&self) -> std::sync::Arc<FaultTimeline> {
-        self.measured
-            .first()
-            .map(BackgroundLoad::timeline)
-            .unwrap_or_default()
-    }
-
-    /// Begins no further OIDC, SAML or MFA logins.
-    pub(super) fn stop_logins(&self) {
-        self.logins.iter().for_each(LoginLoad::stop_sending);
-    }
-
-    /// Stops all load and returns the last window.
-    pub(super) async fn stop(self) -> LoadWindow {
-        self.measured.iter().for_each(BackgroundLoad::stop_sending);
-        if let Some(lost) = self.at_lost_site {
-            lost.stop().await;
-        }
-        let mut windows = Vec::new();
-        for load in self.measured {
-            windows.push(load.stop().await);
-        }
-        let mut window = merge_windows(windows.into_iter());
-        for logins in self.logins {
-            window.events.extend(logins.stop().await);
-        }
-        window
-    }
-}
-
-fn merge_windows(windows: impl Iterator<Item = LoadWindow>) -> LoadWindow {
-    let mut total = LoadWindow::default();
-    windows.for_each(|window| total.merge(window));
-    total
+        Some(LoginLoad::start(&harness_at(*port), logins?, mfa))
+    };
+    let runner = FaultRunner {
+        harness,
+        logins: ports.iter().filter_map(start_logins).collect(),
+        measured: measured.iter().map(start_load).collect(),
+        at_lost_site: lost.as_ref().map(start_load),
+    };
+    let affected = nemesis.affected_nodes(plan.nodes);
+    let start_races = |per_second| RaceLoad::start(harness, per_second, users, affected);
+    Ok((runner, plan.races.map(start_races)))
 }
 
 #[cfg(test)]

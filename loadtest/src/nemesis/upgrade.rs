@@ -104,7 +104,7 @@ impl FaultInjector<'_, '_> {
             bail!("{name} was refused, and another node started again");
         }
         self.site.node(victim)?.program = None;
-        self.start_and_wait(&[victim]).await
+        self.site.start_and_wait(&[victim]).await
     }
 
     async fn incarnations(&self, nodes: &[usize]) -> anyhow::Result<Vec<Value>> {
@@ -165,13 +165,8 @@ async fn fetch_status_field(
     field: &str,
 ) -> anyhow::Result<Value> {
     let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
-    loop {
-        match site.status(index).await {
-            Ok(mut status) => return Ok(status[field].take()),
-            Err(error) if clock::monotonic() > deadline => return Err(error),
-            Err(_) => clock::sleep(PROBE_INTERVAL).await,
-        }
-    }
+    let mut status = clock::retry_until(deadline, || site.status(index)).await?;
+    Ok(status[field].take())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use super::log_pipe::LogPipe;
 use super::name_servers::NameServers;
 use super::processes::{HostProcess, ProcessSpec};
 use super::switch::VirtualSwitch;
-use crate::clock;
+use crate::clock::{self, POLL_INTERVAL};
 use crate::cluster::{ClusterInfo, NodeInfo};
 use crate::http::{HttpClient, HttpRequest};
 use crate::progress::print_status;
@@ -26,7 +26,6 @@ use crate::rng::SplitMix64;
 use crate::totp;
 
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
-const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Size of the disk on which each node writes its audit file.
 const AUDIT_DISK_OPTIONS: &str = "size=1m";
 /// Settings that earlier releases reject, as `castor config reference` lists them.
@@ -68,7 +67,7 @@ pub struct SiteNode {
 }
 
 impl<'a> TestSite<'a> {
-    /// Creates the files for `count` nodes, with the first `members` as seeds. Starts no process.
+    /// Creates the files for `members` seed nodes, and optionally for a spare node. Starts no process.
     ///
     /// # Errors
     /// Fails if a `castor` command fails or a disk cannot be mounted.
@@ -76,9 +75,11 @@ impl<'a> TestSite<'a> {
         hosts: &'a VirtualHosts,
         dir: &Path,
         castor: &Path,
-        [count, members]: [usize; 2],
+        members: usize,
+        has_spare: bool,
         seed: u64,
     ) -> anyhow::Result<Self> {
+        let count = members + usize::from(has_spare);
         let password = SplitMix64::new(seed).request_id();
         let files = SiteFiles::create(dir, castor, &password, count, members)?;
         let web_ca = dir.join("web-ca.pem");
@@ -238,18 +239,24 @@ impl<'a> TestSite<'a> {
         Ok(is_supported)
     }
 
-    /// Waits until node `index` is ready; returns how long that took.
+    /// Starts `nodes` together and waits until all are ready.
+    pub(crate) async fn start_and_wait(&mut self, nodes: &[usize]) -> anyhow::Result<()> {
+        nodes.iter().try_for_each(|index| self.start(*index))?;
+        for index in nodes {
+            self.wait_until_ready(*index).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until node `index` is ready.
     ///
     /// # Errors
-    /// When it ends or is not ready within `bound`, with its log.
-    pub async fn wait_until_ready(
-        &mut self,
-        index: usize,
-        timeout: Duration,
-    ) -> anyhow::Result<Duration> {
+    /// Fails with the node's log if it exits or is not ready within [`READY_TIMEOUT`].
+    pub async fn wait_until_ready(&mut self, index: usize) -> anyhow::Result<()> {
+        let url = format!("{}/ready", ops_url(index));
         let started = clock::monotonic();
-        while !self.is_ready(index).await {
-            let timed_out = clock::since(started) > timeout;
+        while self.client.fetch_ok(&url).await.is_none() {
+            let timed_out = clock::since(started) > READY_TIMEOUT;
             let process = self.process(index)?;
             if process.has_exited() || timed_out {
                 let state = if timed_out { "is not ready" } else { "ended" };
@@ -257,15 +264,9 @@ impl<'a> TestSite<'a> {
                 let lines: Vec<&str> = log.lines().rev().take(5).collect();
                 bail!("{} {state}; its last lines: {lines:#?}", node_name(index));
             }
-            clock::sleep(PROBE_INTERVAL).await;
+            clock::sleep(POLL_INTERVAL).await;
         }
-        Ok(clock::since(started))
-    }
-
-    /// Whether node `index` reports that it is ready.
-    pub async fn is_ready(&self, index: usize) -> bool {
-        let ready = format!("{}/ready", ops_url(index));
-        self.client.fetch_ok(&ready).await.is_some()
+        Ok(())
     }
 
     /// Whether the node responds on a new connection.
@@ -383,7 +384,7 @@ impl<'a> TestSite<'a> {
             if self.client.fetch_ok(&url).await.is_some() {
                 return Ok(());
             }
-            clock::sleep(PROBE_INTERVAL).await;
+            clock::sleep(POLL_INTERVAL).await;
         }
         let log = self.files.dir.join(proxy_folder(port));
         let log = std::fs::read_to_string(log.join("logs/error.log"));
@@ -489,7 +490,7 @@ impl Drop for TestSite<'_> {
             let _ = nginx.signal(Signal::TERM);
             let deadline = clock::monotonic() + Duration::from_secs(3);
             while !nginx.has_exited() && clock::monotonic() < deadline {
-                clock::sleep_blocking(PROBE_INTERVAL);
+                clock::sleep_blocking(POLL_INTERVAL);
             }
         }
         for disk in &self.mounts {
@@ -511,7 +512,7 @@ fn remove_cgroup(cgroup: &Path) {
             print_status(&format!("cannot remove {}: {error}", cgroup.display()));
             return;
         }
-        clock::sleep_blocking(PROBE_INTERVAL);
+        clock::sleep_blocking(POLL_INTERVAL);
     }
 }
 

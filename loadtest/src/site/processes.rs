@@ -2,14 +2,15 @@
 //!
 //! Each is a child of the load tester and exits with it, even after `kill -9`.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
+
+use crate::process::background_command;
 
 /// Describes how to start a program on a host.
 #[derive(Debug, Clone)]
@@ -49,10 +50,8 @@ impl ProcessSpec {
     /// Fails if the log cannot be opened or the process cannot be spawned.
     pub fn start(&self) -> anyhow::Result<HostProcess> {
         let output = self.pipe.as_ref().unwrap_or(&self.log);
-        let log = File::options().create(true).append(true).open(output);
-        let log = log.with_context(|| format!("cannot write {}", output.display()))?;
         // `ip` and `setpriv` both exec their argument, so the process id stays the same.
-        let mut command = Command::new("ip");
+        let mut command = background_command(Path::new("ip"), output)?;
         command.args(["netns", "exec", &self.host]);
         command.args(["setpriv", "--pdeathsig", self.parent_death_signal]);
         if let Some(group) = &self.cgroup_procs {
@@ -73,15 +72,7 @@ impl ProcessSpec {
                     .map(|(name, value)| format!("{name}={value}")),
             );
         }
-        command
-            .args(&self.command)
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            // An interrupt of this program must not reach the site too early.
-            .process_group(0)
-            .kill_on_drop(true);
-        let child = command.spawn();
+        let child = command.args(&self.command).kill_on_drop(true).spawn();
         let child = child.with_context(|| format!("cannot start {}", self.name))?;
         Ok(HostProcess {
             name: self.name.clone(),

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use castor_loadtest::check::{self, CheckLimits, CheckVerdict};
-use castor_loadtest::faults::{FaultOptions, kill, report::FaultReport, stop};
+use castor_loadtest::faults::{self, FaultOptions, FaultTest, report::FaultReport};
 use castor_loadtest::history::{HistoryHeader, HistoryRecorder};
 use castor_loadtest::http::HttpClient;
 use castor_loadtest::run::RunRecord;
@@ -189,7 +189,7 @@ fn fault_options(castor: &Path) -> FaultOptions {
 async fn run_stop(cluster: &ProcessCluster) -> FaultReport {
     let (harness, plan) = (open_harness(&cluster.file), fault_options(&cluster.castor));
     let second = Duration::from_secs(1);
-    let report = stop::run(&harness, &plan, second, environment());
+    let report = faults::run(&harness, &plan, FaultTest::Stop(second), environment());
     report.await.unwrap()
 }
 
@@ -205,7 +205,9 @@ async fn kill_with_history(cluster: &ProcessCluster) -> (FaultReport, CheckVerdi
     let recorder = HistoryRecorder::create(&file, &harness.cluster, lifetimes).unwrap();
     harness.history = recorder.history();
     let plan = fault_options(&cluster.castor);
-    let report = kill::run(&harness, &plan, environment()).await.unwrap();
+    let report = faults::run(&harness, &plan, FaultTest::Kill, environment())
+        .await
+        .unwrap();
     recorder.close().unwrap();
     let limits = CheckLimits {
         healed_within: Duration::from_millis(100),
@@ -230,13 +232,13 @@ async fn kill_passes_a_cluster_that_keeps_its_sessions() {
     assert_eq!(
         names.len(),
         9,
-        "calm, three times kill and start, two of three: {names:?}"
+        "a baseline, and four kills with their restarts: {names:?}"
     );
     let last = &report.steps[8];
     assert_eq!(last.session_check.nodes.len(), 3);
     assert!(
         last.session_check.sessions > 10,
-        "sign-ins of the load are checked too"
+        "logins of the load are checked too"
     );
     assert_eq!(report.steps[7].session_check.nodes, ["nod2"]);
     let prefix = cluster.folder.path().join("reports/kill");
@@ -279,9 +281,11 @@ async fn kill_detects_lost_sessions() {
 async fn cluster_that_never_validates_fails_every_step() {
     let cluster = ProcessCluster::start(&[ServerDefect::NeverValidates], false).await;
     let (harness, options) = (open_harness(&cluster.file), fault_options(&cluster.castor));
-    let killed = kill::run(&harness, &options, environment()).await.unwrap();
+    let killed = faults::run(&harness, &options, FaultTest::Kill, environment())
+        .await
+        .unwrap();
     let failures = |report: &FaultReport, message: &str| {
-        let has_failure = |step: &castor_loadtest::faults::report::FaultStep| {
+        let has_failure = |step: &faults::report::FaultStep| {
             step.failures
                 .iter()
                 .any(|failure| failure.contains(message))
@@ -333,9 +337,10 @@ async fn unrelated_process_is_never_signaled() {
     let mut tampered: serde_json::Value = serde_json::from_str(&text).unwrap();
     tampered["nodes"][0]["pid"] = json!(std::process::id());
     std::fs::write(&cluster.file, tampered.to_string()).unwrap();
-    let error = kill::run(
+    let error = faults::run(
         &open_harness(&cluster.file),
         &fault_options(&cluster.castor),
+        FaultTest::Kill,
         environment(),
     )
     .await;

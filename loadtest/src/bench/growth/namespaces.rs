@@ -13,7 +13,6 @@ use crate::bench::usage::ProcessGroup;
 use crate::clock;
 use crate::nemesis::run::wait_until_converged;
 use crate::progress::print_status;
-use crate::site::cluster::READY_TIMEOUT;
 use crate::site::files::node_name;
 use crate::site::{TestSite, VirtualHosts};
 use crate::stop::StopSignal;
@@ -26,7 +25,7 @@ pub(super) async fn measure_size(
     stop: &StopSignal,
 ) -> anyhow::Result<SizeResult> {
     let castor = std::path::absolute(&options.castor)?;
-    let mut site = TestSite::create(hosts, dir, &castor, [nodes; 2], clock::fresh_seed())?;
+    let mut site = TestSite::create(hosts, dir, &castor, nodes, false, clock::fresh_seed())?;
     let size = measure_on_site(&mut site, nodes, options, stop).await;
     site.stop().await;
     size
@@ -77,11 +76,8 @@ async fn start_cluster(site: &mut TestSite<'_>, nodes: usize) -> anyhow::Result<
         std::fs::create_dir_all(&folder)?;
         let setting = format!("audit.file={folder}/audit.log");
         site.node(*index)?.settings.push(setting);
-        site.start(*index)?;
     }
-    for index in &members {
-        site.wait_until_ready(*index, READY_TIMEOUT).await?;
-    }
+    site.start_and_wait(&members).await?;
     site.start_proxy(&members)?;
     site.wait_for_proxy(TestSite::PROXY_PORT).await?;
     wait_until_converged(site, &members).await

@@ -160,14 +160,12 @@ async fn register_clients(castor: &Path, folder: &Path, harness: &Harness) -> an
     let deadline = clock::monotonic() + Duration::from_secs(10);
     for node in &harness.cluster.nodes {
         let url = format!("{}/oidc/.well-known/openid-configuration", node.url);
-        while !(harness.client.fetch_ok(&url).await)
-            .is_some_and(|page| page.text().contains("ES256"))
-        {
-            if clock::monotonic() > deadline {
-                bail!("{} has no signing key", node.name);
-            }
-            clock::sleep(Duration::from_millis(50)).await;
-        }
+        let fetch_keys = || async {
+            let page = harness.client.fetch_ok(&url).await;
+            page.filter(|page| page.text().contains("ES256"))
+                .with_context(|| format!("{} has no signing key", node.name))
+        };
+        clock::retry_until(deadline, fetch_keys).await?;
     }
     Ok(())
 }
