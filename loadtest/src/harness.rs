@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 
 use crate::cas::{self, TicketResponse, parse_ticket_response};
 use crate::cluster::ClusterInfo;
@@ -34,7 +34,7 @@ pub struct Harness {
 /// The cluster failed a check before the run.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster is not healthy: {0}")]
-pub struct UnhealthyError(pub String);
+pub struct UnhealthyError(pub anyhow::Error);
 
 impl Harness {
     /// Creates a harness with the given request timeout.
@@ -106,12 +106,13 @@ impl Harness {
             match response {
                 Ok(response) if response.status == 200 => {}
                 Ok(response) => {
-                    bail!(UnhealthyError(format!(
+                    bail!(UnhealthyError(anyhow!(
                         "{} /ready says {}",
-                        node.name, response.status
+                        node.name,
+                        response.status
                     )));
                 }
-                Err(error) => bail!(UnhealthyError(format!("{}: {error}", node.name))),
+                Err(error) => bail!(UnhealthyError(anyhow!("{}: {error}", node.name))),
             }
         }
         self.check_login_forms(&self.client, self.service_count)
@@ -132,7 +133,7 @@ impl Harness {
         let page = format!("{proxy_url}/login");
         let response = client.call(HttpRequest::get(&page)).await;
         virtual_user::parse_login_page(&page, response)
-            .map_err(|error| UnhealthyError(format!("{page}: {}", error.message_with_hint())))?;
+            .map_err(|error| UnhealthyError(anyhow!("{page}: {}", error.message_with_hint())))?;
         for (number, _) in (0_u64..).zip(0..services.min(MAX_PREFLIGHT_SERVICES)) {
             let service = self.service(number);
             let response = client
@@ -152,7 +153,7 @@ impl Harness {
                      a registered one with --service"
                 ),
             };
-            bail!(UnhealthyError(format!("{proxy_url}: {service}: {message}")));
+            bail!(UnhealthyError(anyhow!("{proxy_url}: {service}: {message}")));
         }
         Ok(())
     }
@@ -183,7 +184,7 @@ impl Harness {
         let mut user = VirtualUser::new(self);
         match self.try_login(&mut user).await {
             LoginResponse::Success => Ok(user),
-            other => bail!(UnhealthyError(format!(
+            other => bail!(UnhealthyError(anyhow!(
                 "{} cannot log in at {}: {}",
                 self.cluster.username,
                 self.cluster.proxy_url,

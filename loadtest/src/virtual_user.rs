@@ -189,10 +189,11 @@ impl VirtualUser {
             let status = page.status.as_u16();
             LoginResponse::Unexpected(format!("status {status} without a form for a code"))
         })?;
-        let url = form::submit_url(&cas::login_url(base, service), &form.action);
+        let url = form::submit_url(&cas::login_url(base, service), &form.action)
+            .map_err(|error| LoginResponse::NoForm(error.to_string()))?;
         let mut fields = form.hidden;
         fields.push((form.code_field, code()));
-        let request = HttpRequest::post_form(url.map_err(LoginResponse::NoForm)?, &fields);
+        let request = HttpRequest::post_form(url, &fields);
         self.call(request).await.map_err(LoginResponse::Failed)
     }
 
@@ -314,7 +315,8 @@ pub(crate) fn parse_login_page(
     let form = form::find_login(&page.text()).ok_or_else(|| {
         LoginResponse::NoForm("the page has no form with a name and a password".to_owned())
     })?;
-    let url = form::submit_url(page_url, &form.action).map_err(LoginResponse::NoForm)?;
+    let url = form::submit_url(page_url, &form.action)
+        .map_err(|error| LoginResponse::NoForm(error.to_string()))?;
     Ok((form, url))
 }
 

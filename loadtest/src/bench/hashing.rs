@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
@@ -46,11 +46,11 @@ pub struct LoginBenchOptions {
     pub logins: usize,
 }
 
-fn parse_cost(text: &str) -> Result<(u32, u32, u32), String> {
+fn parse_cost(text: &str) -> anyhow::Result<(u32, u32, u32)> {
     let numbers: Result<Vec<u32>, _> = text.split(',').map(str::parse).collect();
     match numbers.as_deref() {
         Ok([memory, passes, lanes]) => Ok((*memory, *passes, *lanes)),
-        _ => Err("three numbers, such as 19456,2,1".to_owned()),
+        _ => bail!("three numbers, such as 19456,2,1"),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Only `form` and `input` tags are examined, in any order and in linear time. The login form is
 //! the one with a password field.
 
+use anyhow::bail;
 use html5gum::{StartTag, Token, Tokenizer};
 
 use crate::http::UrlOrigin;
@@ -83,7 +84,7 @@ fn find_form<T>(page: &str, convert: impl Fn(FormBuilder) -> Option<T>) -> Optio
 ///
 /// # Errors
 /// Fails if its origin differs from the page's, so that the password never goes to another server.
-pub fn submit_url(page_url: &str, action: &str) -> Result<String, String> {
+pub fn submit_url(page_url: &str, action: &str) -> anyhow::Result<String> {
     let url = resolve(page_url, action);
     let origin = |url: &str| UrlOrigin::parse(&url.to_ascii_lowercase()).ok();
     let target = origin(&url);
@@ -91,9 +92,7 @@ pub fn submit_url(page_url: &str, action: &str) -> Result<String, String> {
         return Ok(url);
     }
     let host = url.split(['?', '#']).next().unwrap_or_default();
-    Err(format!(
-        "the login form would be sent to another server, {host}; nothing is sent there"
-    ))
+    bail!("the login form would be sent to another server, {host}; nothing is sent there")
 }
 
 /// Joins a form's `action` with the URL of its page.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use anyhow::{Context, anyhow, bail};
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::Event;
 use quick_xml::name::ResolveResult;
@@ -64,7 +65,9 @@ pub fn from_response(response: Result<HttpResponse, CallError>) -> ValidationRes
 /// Interprets the status and body of a validation response.
 pub(crate) fn from_parts(status: u16, body: &[u8]) -> ValidationResponse {
     match status {
-        200 => parse(body).unwrap_or_else(ValidationResponse::Unexpected),
+        200 => {
+            parse(body).unwrap_or_else(|error| ValidationResponse::Unexpected(error.to_string()))
+        }
         status @ 500..=599 => ValidationResponse::Unavailable(status),
         status => ValidationResponse::Unexpected(format!("status {status}")),
     }
@@ -86,14 +89,14 @@ struct ResponseParser {
 ///
 /// # Errors
 /// Returns a description of the defect.
-pub fn parse(body: &[u8]) -> Result<ValidationResponse, String> {
-    let text = std::str::from_utf8(body).map_err(|_| "not UTF-8".to_owned())?;
+pub fn parse(body: &[u8]) -> anyhow::Result<ValidationResponse> {
+    let text = std::str::from_utf8(body).context("not UTF-8")?;
     let mut reader = NsReader::from_str(text);
     let mut parser = ResponseParser::default();
     loop {
         let (namespace, event) = reader
             .read_resolved_event()
-            .map_err(|error| format!("not XML: {error}"))?;
+            .map_err(|error| anyhow!("not XML: {error}"))?;
         let is_cas = matches!(namespace, ResolveResult::Bound(n) if n.as_ref() == NAMESPACE);
         match event {
             Event::Start(tag) => {
@@ -107,7 +110,7 @@ pub fn parse(body: &[u8]) -> Result<ValidationResponse, String> {
             Event::Text(part) => parser.text.push_str(&part),
             Event::CData(part) => parser.text.push_str(&part),
             Event::GeneralRef(reference) => parser.text.push(resolve_entity(&reference)?),
-            Event::DocType(_) => return Err("a document type, which is not allowed".to_owned()),
+            Event::DocType(_) => bail!("a document type, which is not allowed"),
             Event::Eof => break,
             _ => {}
         }
@@ -157,30 +160,30 @@ impl ResponseParser {
         self.path.iter().map(String::as_str).collect()
     }
 
-    fn finish(self) -> Result<ValidationResponse, String> {
+    fn finish(self) -> anyhow::Result<ValidationResponse> {
         if !self.path.is_empty() {
-            return Err("the document ends within an element".to_owned());
+            bail!("the document ends within an element");
         }
         match (self.successes, self.failures, self.user) {
             (1, 0, Some(user)) => Ok(ValidationResponse::Success {
                 user,
                 attributes: self.attributes,
             }),
-            (1, 0, None) => Err("a success without a user".to_owned()),
+            (1, 0, None) => bail!("a success without a user"),
             (0, 1, _) if self.reason.trim().is_empty() => {
-                Err("a failure without a text, which clients take for a success".to_owned())
+                bail!("a failure without a text, which clients take for a success")
             }
             (0, 1, _) => Ok(ValidationResponse::Refused { code: self.code }),
-            (successes, failures, _) => Err(format!(
-                "{successes} successes and {failures} failures in one answer"
-            )),
+            (successes, failures, _) => {
+                bail!("{successes} successes and {failures} failures in one answer")
+            }
         }
     }
 }
 
-fn code_attribute(tag: &quick_xml::events::BytesStart<'_>) -> Result<String, String> {
+fn code_attribute(tag: &quick_xml::events::BytesStart<'_>) -> anyhow::Result<String> {
     for attribute in tag.attributes() {
-        let attribute = attribute.map_err(|error| format!("not XML: {error}"))?;
+        let attribute = attribute.map_err(|error| anyhow!("not XML: {error}"))?;
         if attribute.key.as_ref() == "code" {
             return Ok(attribute.value.into_owned());
         }
@@ -188,15 +191,12 @@ fn code_attribute(tag: &quick_xml::events::BytesStart<'_>) -> Result<String, Str
     Ok(String::new())
 }
 
-fn resolve_entity(reference: &quick_xml::events::BytesRef<'_>) -> Result<char, String> {
-    if let Some(c) = reference
-        .resolve_char_ref()
-        .map_err(|error| error.to_string())?
-    {
+fn resolve_entity(reference: &quick_xml::events::BytesRef<'_>) -> anyhow::Result<char> {
+    if let Some(c) = reference.resolve_char_ref()? {
         return Ok(c);
     }
     let entity = resolve_xml_entity(reference).and_then(|text| text.chars().next());
-    entity.ok_or_else(|| "an entity that XML does not know".to_owned())
+    entity.context("an entity that XML does not know")
 }
 
 #[cfg(test)]

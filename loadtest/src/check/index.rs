@@ -5,6 +5,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use anyhow::{anyhow, bail};
+
 use super::read::{HistoryError, HistoryReader};
 use super::single_use::SingleUseTracker;
 use super::windows::FaultWindows;
@@ -93,19 +95,19 @@ impl HistoryIndex {
         for line in HistoryReader::open(file)? {
             let (number, line) = line?;
             let result = index.add(number, &line, limits);
-            result.map_err(|message| HistoryError::at_line(file, number, message))?;
+            result.map_err(|error| HistoryError::at_line(file, number, error))?;
         }
         index.windows.close();
         for session in &index.sessions {
             if session.user.is_none() {
-                let message = "this session's login is not in the history";
-                return Err(HistoryError::at_line(file, session.line, message));
+                let error = anyhow!("this session's login is not in the history");
+                return Err(HistoryError::at_line(file, session.line, error));
             }
         }
         Ok(index)
     }
 
-    fn add(&mut self, number: u64, line: &HistoryLine, limits: &CheckLimits) -> Result<(), String> {
+    fn add(&mut self, number: u64, line: &HistoryLine, limits: &CheckLimits) -> anyhow::Result<()> {
         match line {
             HistoryLine::Header(header) => self.add_header(header, limits),
             HistoryLine::Nemesis { name, phase, at } => self.windows.add(name, *phase, *at)?,
@@ -113,10 +115,10 @@ impl HistoryIndex {
             HistoryLine::End => {}
         }
         if self.sessions.len() + self.tickets.len() > limits.entries_max {
-            return Err(format!(
+            bail!(
                 "more than {} tickets and sessions (--entries-max)",
                 limits.entries_max
-            ));
+            );
         }
         Ok(())
     }
@@ -138,13 +140,13 @@ impl HistoryIndex {
         );
     }
 
-    fn add_call(&mut self, number: u64, call: &RecordedCall) -> Result<(), String> {
+    fn add_call(&mut self, number: u64, call: &RecordedCall) -> anyhow::Result<()> {
         match (&call.op, &call.outcome, call.ended) {
             (CallOp::Login { user }, CallOutcome::Ok(name), Some(ended)) => {
                 let user = self.strings.intern(user).0;
                 let session = self.session_entry(name, number);
                 if session.user.replace(user).is_some() {
-                    return Err(format!("session {name:?} was logged in before"));
+                    bail!("session {name:?} was logged in before");
                 }
                 session.acknowledged = ended;
             }

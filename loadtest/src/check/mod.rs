@@ -79,7 +79,7 @@ pub fn run(file: &Path, limits: &CheckLimits) -> Result<CheckVerdict, HistoryErr
         let (number, line) = line?;
         checker
             .check(number, &line)
-            .map_err(|message| HistoryError::at_line(file, number, message))?;
+            .map_err(|error| HistoryError::at_line(file, number, error))?;
     }
     Ok(checker.finish(file))
 }

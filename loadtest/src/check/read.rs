@@ -7,18 +7,32 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, bail};
+
 use crate::history::HistoryLine;
 
 pub const MAX_LINE_BYTES: usize = 64 * 1024;
 
 /// A history that cannot be checked.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct HistoryError(String);
+pub enum HistoryError {
+    #[error("{file}: {error}")]
+    Open {
+        file: PathBuf,
+        error: std::io::Error,
+    },
+    #[error("{file}:{line}: {error}")]
+    InvalidLine {
+        file: PathBuf,
+        line: u64,
+        error: anyhow::Error,
+    },
+}
 
 impl HistoryError {
-    pub(super) fn at_line(file: &Path, line: u64, message: impl std::fmt::Display) -> Self {
-        Self(format!("{}:{line}: {message}", file.display()))
+    pub(super) fn at_line(file: &Path, line: u64, error: anyhow::Error) -> Self {
+        let file = file.to_owned();
+        Self::InvalidLine { file, line, error }
     }
 }
 
@@ -45,7 +59,10 @@ impl HistoryReader {
     /// # Errors
     /// Fails if the file cannot be opened.
     pub fn open(file: &Path) -> Result<Self, HistoryError> {
-        let to_error = |error| HistoryError(format!("{}: {error}", file.display()));
+        let to_error = |error| HistoryError::Open {
+            file: file.to_owned(),
+            error,
+        };
         let input = File::open(file).map_err(to_error)?;
         Ok(Self {
             file: file.to_owned(),
@@ -56,47 +73,44 @@ impl HistoryReader {
         })
     }
 
-    fn read_line(&mut self) -> Result<Option<HistoryLine>, String> {
+    fn read_line(&mut self) -> anyhow::Result<Option<HistoryLine>> {
         self.buffer.clear();
         let limit = u64::try_from(MAX_LINE_BYTES).unwrap_or(u64::MAX);
         let length = (&mut self.input)
             .take(limit)
-            .read_until(b'\n', &mut self.buffer)
-            .map_err(|error| error.to_string())?;
+            .read_until(b'\n', &mut self.buffer)?;
         if length == 0 {
             return match self.state {
                 ReaderState::Ended => Ok(None),
-                ReaderState::Start => Err("the file is empty".to_owned()),
-                _ => Err(
+                ReaderState::Start => bail!("the file is empty"),
+                _ => bail!(
                     "the history ends here without its last line: the run was cut off, \
                      or the file was"
-                        .to_owned(),
                 ),
             };
         }
         if self.buffer.last() != Some(&b'\n') {
-            return Err(if length >= MAX_LINE_BYTES {
-                format!("longer than {MAX_LINE_BYTES} bytes")
-            } else {
-                "the file ends within this line".to_owned()
-            });
+            if length >= MAX_LINE_BYTES {
+                bail!("longer than {MAX_LINE_BYTES} bytes");
+            }
+            bail!("the file ends within this line");
         }
-        let text = std::str::from_utf8(&self.buffer).map_err(|_| "not UTF-8".to_owned())?;
+        let text = std::str::from_utf8(&self.buffer).context("not UTF-8")?;
         let (number, line) = HistoryLine::parse(text.trim_end())?;
         if number != self.number {
-            return Err(format!(
+            bail!(
                 "\"i\" is {number}, not {}: lines are missing or twice here",
                 self.number
-            ));
+            );
         }
         self.state = match (&self.state, &line) {
             (ReaderState::Start, HistoryLine::Header(_)) => ReaderState::Body,
-            (ReaderState::Start, _) => return Err("the first line must be the header".to_owned()),
-            (ReaderState::Body, HistoryLine::Header(_)) => return Err("a second header".to_owned()),
+            (ReaderState::Start, _) => bail!("the first line must be the header"),
+            (ReaderState::Body, HistoryLine::Header(_)) => bail!("a second header"),
             (ReaderState::Body, HistoryLine::End) => ReaderState::Ended,
             (ReaderState::Body, _) => ReaderState::Body,
             (ReaderState::Ended | ReaderState::Done, _) => {
-                return Err("a line after the end".to_owned());
+                bail!("a line after the end");
             }
         };
         Ok(Some(line))
@@ -117,9 +131,9 @@ impl Iterator for HistoryReader {
                 self.state = ReaderState::Done;
                 None
             }
-            Err(message) => {
+            Err(error) => {
                 self.state = ReaderState::Done;
-                Some(Err(HistoryError::at_line(&self.file, self.number, message)))
+                Some(Err(HistoryError::at_line(&self.file, self.number, error)))
             }
         }
     }

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use anyhow::bail;
+
 use super::index::{HistoryIndex, Symbol};
 use super::verdict::{BoundedRuleStats, CheckVerdict, FaultValidations, SafetyRule};
 use super::{CheckLimits, micros};
@@ -78,7 +80,7 @@ impl RuleChecker {
     ///
     /// # Errors
     /// Fails if the line contradicts earlier lines.
-    pub(super) fn check(&mut self, number: u64, line: &HistoryLine) -> Result<(), String> {
+    pub(super) fn check(&mut self, number: u64, line: &HistoryLine) -> anyhow::Result<()> {
         let HistoryLine::Call(call) = line else {
             return Ok(());
         };
@@ -94,17 +96,18 @@ impl RuleChecker {
         Ok(())
     }
 
-    fn check_process_order(&mut self, call: &RecordedCall) -> Result<(), String> {
+    fn check_process_order(&mut self, call: &RecordedCall) -> anyhow::Result<()> {
         let last = self.processes.entry(call.process).or_insert(Some(0));
         match *last {
-            None => Err(format!(
+            None => bail!(
                 "process {} calls again after an unknown outcome",
                 call.process
-            )),
-            Some(last) if call.started < last => Err(format!(
+            ),
+            Some(last) if call.started < last => bail!(
                 "process {} begins at {} before its last call ended at {last}",
-                call.process, call.started
-            )),
+                call.process,
+                call.started
+            ),
             Some(_) => {
                 *last = call.ended;
                 Ok(())

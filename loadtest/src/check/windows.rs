@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::bail;
+
 use crate::history::FaultPhase;
 
 /// The faults of a history.
@@ -30,7 +32,7 @@ impl FaultWindows {
     ///
     /// # Errors
     /// Fails if a fault starts twice or ends without having started.
-    pub fn add(&mut self, name: &str, phase: FaultPhase, at: u64) -> Result<(), String> {
+    pub fn add(&mut self, name: &str, phase: FaultPhase, at: u64) -> anyhow::Result<()> {
         match (phase, self.open.remove(name)) {
             (FaultPhase::Begin, None) => {
                 self.open.insert(name.to_owned(), at);
@@ -44,9 +46,9 @@ impl FaultWindows {
                 });
                 Ok(())
             }
-            (FaultPhase::Begin, Some(_)) => Err(format!("{name:?} begins twice")),
-            (FaultPhase::End, Some(_)) => Err(format!("{name:?} ends before it begins")),
-            (FaultPhase::End, None) => Err(format!("{name:?} ends without having begun")),
+            (FaultPhase::Begin, Some(_)) => bail!("{name:?} begins twice"),
+            (FaultPhase::End, Some(_)) => bail!("{name:?} ends before it begins"),
+            (FaultPhase::End, None) => bail!("{name:?} ends without having begun"),
         }
     }
 

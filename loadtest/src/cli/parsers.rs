@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use clap::builder::TypedValueParser;
 
 /// Parses whole seconds within `range`.
@@ -22,7 +23,7 @@ pub(crate) fn sessions() -> impl TypedValueParser<Value = usize> {
 ///
 /// # Errors
 /// Returns a description of the expected format. A number without a unit is rejected as ambiguous.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
     let end = text
         .find(|c: char| !c.is_ascii_digit())
         .unwrap_or(text.len());
@@ -32,13 +33,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
-        _ => return Err("must be a whole number with ms, s, m or h, such as 15s".to_owned()),
+        _ => bail!("must be a whole number with ms, s, m or h, such as 15s"),
     };
     let number: Option<u64> = number.parse().ok();
     number
         .and_then(|number| number.checked_mul(unit))
         .map(Duration::from_millis)
-        .ok_or_else(|| "must be a number that fits, such as 15s".to_owned())
+        .context("must be a number that fits, such as 15s")
 }
 
 #[cfg(test)]
@@ -47,8 +48,8 @@ mod tests {
 
     #[test]
     fn duration_requires_a_unit() {
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("8h"), Ok(Duration::from_secs(28_800)));
+        assert_eq!(duration("500ms").unwrap(), Duration::from_millis(500));
+        assert_eq!(duration("8h").unwrap(), Duration::from_secs(28_800));
         for bad in ["", "15", "s", "1.5s", "15 s", "99999999999999999999s", "ü"] {
             assert!(duration(bad).is_err(), "{bad}");
         }

@@ -1,5 +1,6 @@
 //! The line format of a history.
 
+use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
 /// Version of the format, in the first line.
@@ -171,31 +172,28 @@ impl HistoryLine {
     ///
     /// # Errors
     /// Returns a description of the defect.
-    pub fn parse(text: &str) -> Result<(u64, Self), String> {
-        let raw: RawLine = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    pub fn parse(text: &str) -> anyhow::Result<(u64, Self)> {
+        let raw: RawLine = serde_json::from_str(text)?;
         let number = raw.i;
         let line = match (&raw.history, &raw.f, &raw.nemesis, &raw.end) {
             (Some(FORMAT_VERSION), None, None, None) => {
-                Self::Header(raw.header.ok_or("the first line lacks \"about\"")?)
+                Self::Header(raw.header.context("the first line lacks \"about\"")?)
             }
             (Some(other), None, None, None) => {
-                return Err(format!(
-                    "format {other}, this program reads {FORMAT_VERSION}"
-                ));
+                bail!("format {other}, this program reads {FORMAT_VERSION}");
             }
             (None, Some(_), None, None) => Self::Call(RecordedCall::from_raw(raw)?),
             (None, None, Some(_), None) => Self::Nemesis {
                 name: raw.nemesis.unwrap_or_default(),
                 phase: raw
                     .phase
-                    .ok_or("a nemesis needs \"phase\": \"begin\" or \"end\"")?,
-                at: raw.t.ok_or("a nemesis needs \"t\"")?,
+                    .context("a nemesis needs \"phase\": \"begin\" or \"end\"")?,
+                at: raw.t.context("a nemesis needs \"t\"")?,
             },
             (None, None, None, Some(true)) => Self::End,
             _ => {
-                return Err(
+                bail!(
                     "a line needs exactly one of \"history\", \"f\", \"nemesis\" and \"end\": true"
-                        .to_owned(),
                 );
             }
         };
@@ -229,11 +227,11 @@ impl RecordedCall {
         raw.attributes.clone_from(&self.attributes);
     }
 
-    fn from_raw(raw: RawLine) -> Result<Self, String> {
+    fn from_raw(raw: RawLine) -> anyhow::Result<Self> {
         let f = raw.f.unwrap_or_default();
         let input = raw.input.unwrap_or_default();
         let require = |value: Option<String>, name: &str| {
-            value.ok_or_else(|| format!("{f} needs \"in\": {{\"{name}\": …}}"))
+            value.with_context(|| format!("{f} needs \"in\": {{\"{name}\": …}}"))
         };
         let op = match f.as_str() {
             "login" => CallOp::Login {
@@ -252,27 +250,25 @@ impl RecordedCall {
             },
             "probe" => CallOp::Probe,
             other => {
-                return Err(format!(
-                    "\"f\" is {other:?}; it must be login, issue, validate, logout or probe"
-                ));
+                bail!("\"f\" is {other:?}; it must be login, issue, validate, logout or probe");
             }
         };
-        let outcome = CallOutcome::parse(&raw.out.ok_or("a call needs \"out\"")?)?;
-        let started = raw.t0.ok_or("a call needs \"t0\"")?;
+        let outcome = CallOutcome::parse(&raw.out.context("a call needs \"out\"")?)?;
+        let started = raw.t0.context("a call needs \"t0\"")?;
         match (raw.t1, &outcome) {
             (None, CallOutcome::Unknown) => {}
-            (None, _) => return Err("an answer needs \"t1\", the moment it came".to_owned()),
+            (None, _) => bail!("an answer needs \"t1\", the moment it came"),
             (Some(_), CallOutcome::Unknown) => {
-                return Err("an unknown outcome has no \"t1\": it may happen later".to_owned());
+                bail!("an unknown outcome has no \"t1\": it may happen later");
             }
             (Some(ended), _) if ended < started => {
-                return Err(format!("it ended ({ended}) before it began ({started})"));
+                bail!("it ended ({ended}) before it began ({started})");
             }
             (Some(_), _) => {}
         }
         Ok(Self {
-            process: raw.process.ok_or("a call needs \"proc\"")?,
-            endpoint: raw.node.ok_or("a call needs \"node\"")?,
+            process: raw.process.context("a call needs \"proc\"")?,
+            endpoint: raw.node.context("a call needs \"node\"")?,
             op,
             started,
             ended: raw.t1,
@@ -305,15 +301,13 @@ impl CallOutcome {
         }
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> anyhow::Result<Self> {
         let (kind, value) = text.split_once(':').unwrap_or((text, ""));
         match kind {
             "ok" => Ok(Self::Ok(value.to_owned())),
             "fail" => Ok(Self::Fail(value.to_owned())),
             "unknown" => Ok(Self::Unknown),
-            _ => Err(format!(
-                "\"out\" is {text:?}; it must be ok, ok:VALUE, fail:CODE or unknown"
-            )),
+            _ => bail!("\"out\" is {text:?}; it must be ok, ok:VALUE, fail:CODE or unknown"),
         }
     }
 }
@@ -419,7 +413,7 @@ mod tests {
             ),
             (r#"{"i":1,"nemesis":"kill","t":1}"#, "needs \"phase\""),
         ] {
-            let error = HistoryLine::parse(text).unwrap_err();
+            let error = HistoryLine::parse(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

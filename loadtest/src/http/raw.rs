@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, bail};
 use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -110,7 +111,7 @@ impl RawConnection {
         let response =
             tokio::time::timeout(self.timeout, self.round_trip(&mut stream, request)).await;
         let response = response.map_err(|_| CallError::Timeout)?;
-        let (frame, head, body) = response.map_err(CallError::Broken)?;
+        let (frame, head, body) = response.map_err(|error| CallError::Broken(error.to_string()))?;
         if !frame.close {
             self.stream = Some(stream);
         }
@@ -129,9 +130,8 @@ impl RawConnection {
         &mut self,
         stream: &mut Box<dyn Transport>,
         request: &[u8],
-    ) -> Result<ResponseLayout, String> {
-        let written = stream.write_all(request).await;
-        written.map_err(|error| error.to_string())?;
+    ) -> anyhow::Result<ResponseLayout> {
+        stream.write_all(request).await?;
         let mut scanned = 0;
         let head = loop {
             let filled = self.buffer.get(..self.filled).unwrap_or_default();
@@ -140,10 +140,10 @@ impl RawConnection {
             }
             scanned = self.filled;
             if self.filled > MAX_HEAD_BYTES {
-                return Err("a head of more than 64 KiB".to_owned());
+                bail!("a head of more than 64 KiB");
             }
             if self.fill_buffer(stream).await? == 0 {
-                return Err("the connection ended before the answer".to_owned());
+                bail!("the connection ended before the answer");
             }
         };
         let frame = parse_framing(self.buffer.get(..head).unwrap_or_default())?;
@@ -151,7 +151,7 @@ impl RawConnection {
             BodyFraming::Length(length) => {
                 while self.filled < head + length {
                     if self.fill_buffer(stream).await? == 0 {
-                        return Err("the connection ended within the answer".to_owned());
+                        bail!("the connection ended within the answer");
                     }
                 }
                 head + length
@@ -167,28 +167,25 @@ impl RawConnection {
                     break self.filled;
                 }
                 if self.fill_buffer(stream).await? == 0 {
-                    return Err("the connection ended within the answer".to_owned());
+                    bail!("the connection ended within the answer");
                 }
             },
         };
         if end < self.filled {
-            return Err("more bytes than the answer has".to_owned());
+            bail!("more bytes than the answer has");
         }
         Ok((frame, head, (head, end)))
     }
 
-    async fn fill_buffer(&mut self, stream: &mut Box<dyn Transport>) -> Result<usize, String> {
+    async fn fill_buffer(&mut self, stream: &mut Box<dyn Transport>) -> anyhow::Result<usize> {
         if self.filled == self.buffer.len() {
             if self.filled > MAX_BODY_BYTES {
-                return Err("an answer of more than 1 MiB".to_owned());
+                bail!("an answer of more than 1 MiB");
             }
             self.buffer.resize(self.filled * 2, 0);
         }
         let spare = self.buffer.get_mut(self.filled..).unwrap_or_default();
-        let read = stream
-            .read(spare)
-            .await
-            .map_err(|error| error.to_string())?;
+        let read = stream.read(spare).await?;
         self.filled += read;
         Ok(read)
     }
@@ -214,12 +211,12 @@ fn header_value<'a>(line: &'a [u8], name: &str) -> Option<&'a [u8]> {
         .then(|| value.trim_ascii())
 }
 
-fn parse_framing(head: &[u8]) -> Result<Framing, String> {
+fn parse_framing(head: &[u8]) -> anyhow::Result<Framing> {
     let status = head
         .strip_prefix(b"HTTP/1.1 ")
         .and_then(|rest| std::str::from_utf8(rest.get(..3)?).ok())
         .and_then(|digits| digits.parse::<u16>().ok())
-        .ok_or("no HTTP/1.1 answer")?;
+        .context("no HTTP/1.1 answer")?;
     let mut frame = Framing {
         status,
         body: BodyFraming::UntilClose,
@@ -234,7 +231,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
                         .ok()
                         .and_then(|text| text.parse::<usize>().ok())
                         .filter(|length| *length <= MAX_BODY_BYTES)
-                        .ok_or("a Content-Length that is none or too large")?;
+                        .context("a Content-Length that is none or too large")?;
                     frame.body = BodyFraming::Length(length);
                 } else if let Some(value) = header_value(line, "connection") {
                     frame.close = value.eq_ignore_ascii_case(b"close");
@@ -243,7 +240,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
             Some(b't' | b'T') => {
                 if let Some(value) = header_value(line, "transfer-encoding") {
                     if !value.eq_ignore_ascii_case(b"chunked") {
-                        return Err("an unknown Transfer-Encoding".to_owned());
+                        bail!("an unknown Transfer-Encoding");
                     }
                     frame.body = BodyFraming::Chunked;
                 }
@@ -254,7 +251,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
     match (status, frame.body) {
         (204 | 304, _) => frame.body = BodyFraming::Length(0),
         (_, BodyFraming::UntilClose) if !frame.close => {
-            return Err("an answer without a length".to_owned());
+            bail!("an answer without a length");
         }
         _ => {}
     }
@@ -262,7 +259,7 @@ fn parse_framing(head: &[u8]) -> Result<Framing, String> {
 }
 
 /// Appends the chunks to `body`. Returns true once the last chunk has arrived.
-fn decode_chunks(mut bytes: &[u8], body: &mut Vec<u8>) -> Result<bool, String> {
+fn decode_chunks(mut bytes: &[u8], body: &mut Vec<u8>) -> anyhow::Result<bool> {
     loop {
         let Some(at) = bytes.windows(2).position(|window| window == b"\r\n") else {
             return Ok(false);
@@ -273,20 +270,19 @@ fn decode_chunks(mut bytes: &[u8], body: &mut Vec<u8>) -> Result<bool, String> {
             .ok()
             .and_then(|text| usize::from_str_radix(text, 16).ok())
             .filter(|size| *size <= MAX_BODY_BYTES)
-            .ok_or("a chunk without a size")?;
+            .context("a chunk without a size")?;
         let rest = rest.get(2..).unwrap_or_default();
         if rest.len() < size + 2 {
             return Ok(false);
         }
         if size == 0 {
-            return if rest == b"\r\n" {
-                Ok(true)
-            } else {
-                Err("lines after the last chunk".to_owned())
-            };
+            if rest != b"\r\n" {
+                bail!("lines after the last chunk");
+            }
+            return Ok(true);
         }
         if body.len() + size > MAX_BODY_BYTES {
-            return Err("an answer of more than 1 MiB".to_owned());
+            bail!("an answer of more than 1 MiB");
         }
         body.extend_from_slice(rest.get(..size).unwrap_or_default());
         bytes = rest.get(size + 2..).unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use anyhow::anyhow;
 use serde::Serialize;
 
 use crate::cas::form;
@@ -114,12 +115,12 @@ pub(super) async fn log_in<'a>(
                 }
                 outcome => outcome.to_string(),
             };
-            Err(UnhealthyError(format!(
+            Err(UnhealthyError(anyhow!(
                 "{} cannot log in at {base_url}: {message}",
                 account.user
             )))
         }
-        NavigationEnd::Ticket(_) => Err(UnhealthyError(format!(
+        NavigationEnd::Ticket(_) => Err(UnhealthyError(anyhow!(
             "{base_url} issued a ticket although no service was given"
         ))),
     }
@@ -198,7 +199,10 @@ impl BrowserSession<'_> {
         }
         let target = match form::submit_url(url, &form.action) {
             Ok(target) => target,
-            Err(reason) => return stop_with(VisitOutcome::Failed { reason }),
+            Err(error) => {
+                let reason = error.to_string();
+                return stop_with(VisitOutcome::Failed { reason });
+            }
         };
         let mut fields = form.hidden;
         fields.push((form.username_field, self.account.user.clone()));

@@ -6,6 +6,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
+use anyhow::{Context, bail};
+
 /// A larger range is assumed to be a typo.
 const MAX_RANGE_SIZE: u32 = 65_536;
 
@@ -33,23 +35,23 @@ impl SourceAddresses {
 }
 
 impl FromStr for SourceAddresses {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         if text == "any" {
             return Ok(Self::Any);
         }
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let read = |part: &str| {
-            part.trim()
-                .parse::<Ipv4Addr>()
-                .map_err(|_| format!("{part:?} is not an IPv4 address; write FIRST-LAST, or any"))
+            part.trim().parse::<Ipv4Addr>().with_context(|| {
+                format!("{part:?} is not an IPv4 address; write FIRST-LAST, or any")
+            })
         };
         let (first, last) = (read(first)?, read(last)?);
         if first > last || u32::from(last) - u32::from(first) >= MAX_RANGE_SIZE {
-            return Err(format!(
+            bail!(
                 "a range goes from a lower to a higher address and has at most {MAX_RANGE_SIZE} addresses"
-            ));
+            );
         }
         Ok(Self::Range(first, last))
     }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 
 use super::counts::EventCounts;
 use super::scenario::SwarmScenario;
@@ -109,7 +109,7 @@ async fn check_forged_ticket(target: &SwarmTarget) -> anyhow::Result<()> {
             target.protocol
         ),
     };
-    bail!(UnhealthyError(format!(
+    bail!(UnhealthyError(anyhow!(
         "{proxy_url}: wrong answer to a forged ticket: {message}"
     )))
 }
@@ -157,7 +157,7 @@ async fn check_accounts(target: &SwarmTarget, required: usize) -> anyhow::Result
         format!("{count} of {sample_size} accounts cannot log in ({accounts}). {hint}")
     });
     let causes: Vec<String> = causes.collect();
-    bail!(UnhealthyError(format!(
+    bail!(UnhealthyError(anyhow!(
         "{}: {}",
         target.harness.cluster.proxy_url,
         causes.join(". ")
@@ -172,7 +172,7 @@ async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCount
         .login(proxy_url, &account.user, &account.password(false))
         .await;
     if !matches!(response, LoginResponse::Success) {
-        bail!(UnhealthyError(format!(
+        bail!(UnhealthyError(anyhow!(
             "{proxy_url}: {} cannot log in: {}",
             account.user,
             response.message_with_hint()
@@ -183,10 +183,11 @@ async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCount
         .await;
     let logout = browser.logout(proxy_url).await;
     if !matches!(ticket, TicketResponse::Unexpected(_)) {
-        bail!(UnhealthyError(format!(
+        bail!(UnhealthyError(anyhow!(
             "{proxy_url}: the scenario needs a registered service that denies all users, and {} did \
              not deny {}: change its definition, or give another service with --refused-service",
-            target.denied_service, account.user
+            target.denied_service,
+            account.user
         )));
     }
     Ok(EventCounts {
@@ -214,7 +215,7 @@ async fn check_rest_endpoints(target: &SwarmTarget) -> anyhow::Result<EventCount
                 LoginResponse::Unexpected(message) => message,
                 other => other.message_with_hint(),
             };
-            bail!(UnhealthyError(format!(
+            bail!(UnhealthyError(anyhow!(
                 "{base_url}: the scenario checks passwords by the REST protocol: {message}"
             )));
         }
