@@ -348,37 +348,38 @@ pub async fn validate(
     service: &str,
     ticket: &str,
 ) -> ValidationResponse {
-    validate_at_endpoint("serviceValidate", harness, [base, service, ticket]).await
+    validate_at_endpoint("serviceValidate", harness, base, service, ticket).await
 }
 
 /// As [`validate`], at another endpoint of the same server.
 pub async fn validate_at_endpoint(
     endpoint: &str,
     harness: &Harness,
-    [base, service, ticket]: [&str; 3],
+    base: &str,
+    service: &str,
+    ticket: &str,
 ) -> ValidationResponse {
     let endpoint = format!("{base}/{endpoint}");
     let request = HttpRequest::get(cas::validate_url_at(&endpoint, service, ticket));
-    record_validation(
-        harness,
-        [base, service, ticket],
-        harness.client.call(request),
-    )
-    .await
+    record_validation(harness, base, service, ticket, harness.client.call(request)).await
 }
 
 /// Validates `ticket` at `base` on a connection leased before, with an additional header.
 pub async fn validate_on_connection(
     harness: &Harness,
     lease: LeasedConnection,
-    [base, service, ticket]: [&str; 3],
+    base: &str,
+    service: &str,
+    ticket: &str,
     extra: Option<(HeaderName, HeaderValue)>,
 ) -> ValidationResponse {
     let mut request = HttpRequest::get(cas::validate_url(base, service, ticket));
     request.headers.extend(extra);
     record_validation(
         harness,
-        [base, service, ticket],
+        base,
+        service,
+        ticket,
         harness.client.send(lease, request),
     )
     .await
@@ -387,7 +388,9 @@ pub async fn validate_on_connection(
 /// Runs a validation request and records it in the history.
 async fn record_validation(
     harness: &Harness,
-    [base, service, ticket]: [&str; 3],
+    base: &str,
+    service: &str,
+    ticket: &str,
     request: impl Future<Output = Result<HttpResponse, CallError>>,
 ) -> ValidationResponse {
     let pending = begin_validation(&harness.history, base, service, ticket);

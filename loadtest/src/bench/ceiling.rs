@@ -32,7 +32,7 @@ const MAX_P99_MS: f64 = 10.0;
 /// The share of the baseline rate that one node should reach without nginx.
 const MIN_DIRECT_SHARE: f64 = 0.7;
 
-/// What to do.
+/// The options of `bench ceiling`.
 #[derive(Debug, Args)]
 pub struct CeilingOptions {
     /// The cluster's nginx configuration, also used in front of an equal number of bare servers.
@@ -119,10 +119,10 @@ pub async fn run(
     });
     match route {
         RequestRoute::Proxy => {
-            compare_through_nginx(&mut run, &targets, (rounds, load_options), &progress, stop).await
+            compare_through_nginx(&mut run, &targets, rounds, load_options, &progress, stop).await
         }
         RequestRoute::Nodes => {
-            compare_direct(&mut run, &targets, (rounds, load_options), &progress, stop).await
+            compare_direct(&mut run, &targets, rounds, load_options, &progress, stop).await
         }
     }
     servers.stop().await;
@@ -134,7 +134,8 @@ pub async fn run(
 async fn compare_through_nginx(
     run: &mut RunRecord,
     targets: &ComparisonTargets,
-    (count, load_options): (u32, LoadOptions),
+    count: u32,
+    load_options: LoadOptions,
     progress: &Arc<ProgressReporter>,
     stop: &StopSignal,
 ) {
@@ -203,7 +204,8 @@ fn record_half_load(run: &mut RunRecord, half_load: &LoadStep) {
 async fn compare_direct(
     run: &mut RunRecord,
     targets: &ComparisonTargets,
-    (count, load_options): (u32, LoadOptions),
+    count: u32,
+    load_options: LoadOptions,
     progress: &Arc<ProgressReporter>,
     stop: &StopSignal,
 ) {

@@ -31,7 +31,7 @@ const NODES: usize = 3;
 /// The highest acceptable ratio of login time with a code to login time without one.
 const MAX_SLOWDOWN: f64 = 1.667;
 
-/// What to do.
+/// The options of `bench factors`.
 #[derive(Debug, Args)]
 pub struct MfaBenchOptions {
     /// Binary for castor demo
@@ -149,7 +149,7 @@ fn record_results(run: &mut RunRecord, results: &LoginResults) {
         [&results.password, &results.code].map(|visits| visits.sign_in.percentile_ms(50.0));
     run.add_figure("sign_in_with_password", round(password, 1), "ms");
     let name = "sign_in_with_code";
-    record_ratio(run, (name, "ms"), code, code / password);
+    record_ratio(run, name, "ms", code, code / password);
     check_threshold(run, name, code / password, Threshold::AtMost(MAX_SLOWDOWN));
     run.add_latency("login, password alone", &results.password.sign_in);
     run.add_latency("login, password and code", &results.code.sign_in);

@@ -15,14 +15,12 @@ use clap::{Args, value_parser};
 use super::load::target::{LoadTarget, RequestRoute};
 use super::load::{LoadOperation, LoadPlan};
 use super::saturate::{LoadStep, report_overload, round, run_step, steps_table};
-use super::usage::ProcessGroup;
 use super::{
     BenchContext, Threshold, check_baseline_share, check_threshold, record_end, record_ratio,
 };
 use crate::clock;
 use crate::progress::ProgressReporter;
 use crate::run::{RunKind, RunRecord};
-use crate::stop::StopSignal;
 use crate::verify::ResponseTally;
 
 const WARMUP: Duration = Duration::from_secs(1);
@@ -32,12 +30,12 @@ const MIN_SHARE_ALONE: f64 = 0.75;
 const MIN_SHARE_MIXED: f64 = 0.5;
 const MAX_VALIDATION_SLOWDOWN: f64 = 5.0;
 
-/// What to do.
+/// The options of `bench logins`.
 #[derive(Debug, Args)]
 pub struct LoginBenchOptions {
     /// Cost of the user's Argon2id hash: KiB of memory, passes, lanes
     #[arg(long, value_name = "M,T,P", default_value = "19456,2,1", value_parser = parse_cost)]
-    pub cost: (u32, u32, u32),
+    pub cost: Argon2Cost,
     /// Pairs (ticket issue and validation) per second, alongside the logins
     #[arg(long, value_name = "N", default_value_t = 500.0)]
     pub validations: f64,
@@ -46,10 +44,22 @@ pub struct LoginBenchOptions {
     pub logins: usize,
 }
 
-fn parse_cost(text: &str) -> anyhow::Result<(u32, u32, u32)> {
+/// The cost parameters of an Argon2 hash.
+#[derive(Debug, Clone, Copy)]
+pub struct Argon2Cost {
+    memory_kib: u32,
+    passes: u32,
+    lanes: u32,
+}
+
+fn parse_cost(text: &str) -> anyhow::Result<Argon2Cost> {
     let numbers: Result<Vec<u32>, _> = text.split(',').map(str::parse).collect();
     match numbers.as_deref() {
-        Ok([memory, passes, lanes]) => Ok((*memory, *passes, *lanes)),
+        Ok(&[memory_kib, passes, lanes]) => Ok(Argon2Cost {
+            memory_kib,
+            passes,
+            lanes,
+        }),
         _ => bail!("three numbers, such as 19456,2,1"),
     }
 }
@@ -88,14 +98,7 @@ pub async fn run(
         hash_rates: vec![measure_hash_rate(options.cost, time / 2).await?],
         ..LoginBenchResults::default()
     };
-    let outcome = measure(
-        &mut results,
-        &target,
-        (options, time),
-        &context.groups,
-        (&progress, stop),
-    )
-    .await;
+    let outcome = measure(&mut results, &target, options, time, context, &progress).await;
     progress.finish();
     record_end(&mut run, started, stop);
     if let Err(error) = outcome {
@@ -108,10 +111,12 @@ pub async fn run(
 async fn measure(
     results: &mut LoginBenchResults,
     target: &Arc<LoadTarget>,
-    (options, duration): (&LoginBenchOptions, Duration),
-    groups: &[ProcessGroup],
-    (progress, stop): (&Arc<ProgressReporter>, &StopSignal),
+    options: &LoginBenchOptions,
+    duration: Duration,
+    context: &BenchContext,
+    progress: &Arc<ProgressReporter>,
 ) -> anyhow::Result<()> {
+    let (groups, stop) = (&context.groups, &context.harness.stop);
     let plan = |operation, connections, rate| LoadPlan {
         operation,
         connections,
@@ -174,7 +179,7 @@ fn record_results(run: &mut RunRecord, results: &LoginBenchResults) {
     let (alone, mixed) = (p99(0), p99(1));
     run.add_figure("validate_p99_alone", alone, "ms");
     let name = "validate_p99_with_logins";
-    record_ratio(run, (name, "ms"), mixed, mixed / alone);
+    record_ratio(run, name, "ms", mixed, mixed / alone);
     check_threshold(
         run,
         name,
@@ -206,11 +211,8 @@ fn record_results(run: &mut RunRecord, results: &LoginBenchResults) {
 }
 
 /// Hashes per second on all processors together.
-async fn measure_hash_rate(
-    (memory, passes, lanes): (u32, u32, u32),
-    time: Duration,
-) -> anyhow::Result<f64> {
-    let params = Params::new(memory, passes, lanes, Some(32))
+async fn measure_hash_rate(cost: Argon2Cost, time: Duration) -> anyhow::Result<f64> {
+    let params = Params::new(cost.memory_kib, cost.passes, cost.lanes, Some(32))
         .map_err(|error| anyhow::anyhow!("--cost: {error}"))?;
     let argon = Arc::new(Argon2::new(Algorithm::Argon2id, Version::V0x13, params));
     let until = clock::monotonic() + time;
@@ -249,9 +251,10 @@ mod tests {
     #[tokio::test]
     async fn hash_rate_falls_with_cost() {
         let time = Duration::from_millis(100);
-        let cheap = measure_hash_rate((64, 1, 1), time).await.unwrap();
-        let expensive = measure_hash_rate((4096, 2, 1), time).await.unwrap();
+        let rate = |cost| measure_hash_rate(parse_cost(cost).unwrap(), time);
+        let cheap = rate("64,1,1").await.unwrap();
+        let expensive = rate("4096,2,1").await.unwrap();
         assert!(cheap > expensive, "{cheap} {expensive}");
-        assert!(measure_hash_rate((1, 1, 1), time).await.is_err());
+        assert!(rate("1,1,1").await.is_err());
     }
 }

@@ -126,12 +126,7 @@ pub(crate) enum Threshold {
 
 /// Records a figure and its ratio to a baseline from the same run. Missing measurements are left to
 /// [`check_threshold`].
-pub(crate) fn record_ratio(
-    run: &mut RunRecord,
-    (name, unit): (&str, &str),
-    value: f64,
-    ratio: f64,
-) {
+pub(crate) fn record_ratio(run: &mut RunRecord, name: &str, unit: &str, value: f64, ratio: f64) {
     if value.is_finite() && ratio.is_finite() {
         let remark = format!("{RATIO_PREFIX}{ratio:.3}");
         run.add_figure_with_note(name, (value * 10.0).round() / 10.0, unit, &remark);
@@ -146,7 +141,7 @@ pub(crate) fn check_baseline_share(
     baseline: f64,
     min_share: f64,
 ) {
-    record_ratio(run, (name, "1/s"), rate, rate / baseline);
+    record_ratio(run, name, "1/s", rate, rate / baseline);
     check_threshold(run, name, rate / baseline, Threshold::AtLeast(min_share));
 }
 
@@ -175,7 +170,7 @@ mod tests {
 
     fn run_with_p99(value: f64, threshold: Threshold) -> RunRecord {
         let mut run = RunRecord::new(RunKind::Bench, "a", RunEnvironment::default());
-        record_ratio(&mut run, ("p99", "ms"), value, value);
+        record_ratio(&mut run, "p99", "ms", value, value);
         check_threshold(&mut run, "p99", value, threshold);
         run
     }

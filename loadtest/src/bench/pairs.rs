@@ -35,7 +35,7 @@ use crate::virtual_user::{VirtualUser, validate};
 const MIN_COMPLETED_SHARE: f64 = 0.98;
 const GRACE_SECS: f64 = 0.25;
 
-/// What to do.
+/// The options of `bench pairs`.
 #[derive(Debug, Clone, Args)]
 pub struct PairsOptions {
     /// Number of pairs of a ticket and its validation

@@ -127,8 +127,8 @@ impl ForgedPair<'_> {
         let service = self.harness.service(index);
         let response = user.request_ticket(urls[0], &service).await;
         let ticket = verify::ticket(tally, response)?;
-        let first = self.validate([urls[0], &service, &ticket]);
-        let second = self.validate([urls[1], &service, &ticket]);
+        let first = self.validate(urls[0], &service, &ticket);
+        let second = self.validate(urls[1], &service, &ticket);
         let responses = if self.concurrent {
             let (first, second) = tokio::join!(first, second);
             [first, second]
@@ -138,13 +138,13 @@ impl ForgedPair<'_> {
         Some((ticket, responses))
     }
 
-    async fn validate(&self, params: [&str; 3]) -> ValidationResponse {
-        let lease = match self.harness.client.lease(params[0]).await {
+    async fn validate(&self, base: &str, service: &str, ticket: &str) -> ValidationResponse {
+        let lease = match self.harness.client.lease(base).await {
             Ok(lease) => lease,
             Err(error) => return ValidationResponse::Failed(error),
         };
         let extra = Some((self.header.clone(), self.request_id.clone()));
-        validate_on_connection(self.harness, lease, params, extra).await
+        validate_on_connection(self.harness, lease, base, service, ticket, extra).await
     }
 }
 

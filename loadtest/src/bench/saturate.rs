@@ -36,7 +36,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Shares of the closed loop's rate.
 const RATE_STEPS: [f64; 10] = [0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
 
-/// What to do.
+/// The options of `bench saturate`.
 #[derive(Debug, Args)]
 pub struct SaturateOptions {
     /// What to measure

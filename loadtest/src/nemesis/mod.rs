@@ -25,7 +25,7 @@ use crate::cli::parsers;
 use crate::logins::LoginPlan;
 use crate::site::MAX_NODES;
 
-/// What to do.
+/// The options of `faults NAME...`.
 #[derive(Debug, Clone, Args)]
 pub struct NemesisOptions {
     /// The faults to run, in order.

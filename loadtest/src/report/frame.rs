@@ -129,17 +129,17 @@ impl PlotFrame<'_> {
     fn line_context(&self, number: usize, line: &PlotLine) -> Value {
         let dots = line.style == LineStyle::Dots;
         let (path, area) = self.build_paths(line);
-        let (shape, points) = match shows_points(line) {
-            true if dots => {
-                let stride = line.points.len().div_ceil(MAX_DOTS).max(1);
-                let sample = line.points.iter().step_by(stride).copied();
-                (marker(number), sample.collect())
-            }
-            true => (marker(number), line.points.clone()),
-            false => (
+        let (shape, points) = if !shows_points(line) {
+            (
                 "<circle class=\"tip\" r=\"5\"/>",
                 tooltip_points(&line.points),
-            ),
+            )
+        } else if dots {
+            let stride = line.points.len().div_ceil(MAX_DOTS).max(1);
+            let sample = line.points.iter().step_by(stride).copied();
+            (marker(number), sample.collect())
+        } else {
+            (marker(number), line.points.clone())
         };
         let points = points.into_iter().filter(|(x, _)| self.x.contains(*x));
         let points = points.map(|point| {

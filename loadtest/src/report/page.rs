@@ -42,7 +42,7 @@ fn comparison_table(runs: &[RunRecord]) -> Option<Value> {
         let name = (figure.name.as_str(), figure.unit.as_str());
         let occurrences = runs
             .iter()
-            .filter(|run| find_figure(run, name).is_some())
+            .filter(|run| find_figure(run, &figure.name, &figure.unit).is_some())
             .count();
         if occurrences > 1 && !names.contains(&name) && names.len() < MAX_TILES {
             names.push(name);
@@ -51,22 +51,22 @@ fn comparison_table(runs: &[RunRecord]) -> Option<Value> {
     let mut columns = vec!["figure"];
     columns.extend(runs.iter().map(|run| run.title.as_str()));
     let mut table = ReportTable::new("Side by side", &columns);
-    for name in names {
-        let label = match name.1 {
-            "" => wording::display_name(name.0),
-            unit => format!("{}, {unit}", wording::display_name(name.0)),
+    for (name, unit) in names {
+        let label = match unit {
+            "" => wording::display_name(name),
+            unit => format!("{}, {unit}", wording::display_name(name)),
         };
         let values = runs
             .iter()
-            .map(|run| TableCell::from(find_figure(run, name)));
+            .map(|run| TableCell::from(find_figure(run, name, unit)));
         table.add_row(std::iter::once(TableCell::Text(label)).chain(values));
     }
     (!table.rows.is_empty()).then(|| table_context(&table))
 }
 
-fn find_figure(run: &RunRecord, name: (&str, &str)) -> Option<f64> {
+fn find_figure(run: &RunRecord, name: &str, unit: &str) -> Option<f64> {
     let mut figures = run.figures.iter();
-    let found = figures.find(|figure| (figure.name.as_str(), figure.unit.as_str()) == name);
+    let found = figures.find(|figure| figure.name == name && figure.unit == unit);
     found.map(|figure| figure.value)
 }
 

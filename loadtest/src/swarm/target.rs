@@ -197,7 +197,7 @@ impl ServiceClient {
             2 => "serviceValidate",
             _ => "p3/serviceValidate",
         };
-        virtual_user::validate_at_endpoint(endpoint, &self.harness, [base, &self.service, ticket])
+        virtual_user::validate_at_endpoint(endpoint, &self.harness, base, &self.service, ticket)
             .await
     }
 }

@@ -30,6 +30,7 @@ use crate::environment::RunEnvironment;
 use crate::harness::Harness;
 use crate::metrics;
 use crate::progress::print_status;
+use crate::run::build::as_f64;
 use crate::run::{LineStyle, Plot, ReportTable, RunKind, RunRecord, TableCell};
 use crate::site::{MAX_NODES, VirtualHosts};
 use crate::stop::StopSignal;
@@ -40,7 +41,7 @@ use node_failure::NodeFailureCost;
 const WARMUP: Duration = Duration::from_secs(1);
 const MIB: f64 = 1024.0 * 1024.0;
 
-/// What to do.
+/// The options of `bench growth`.
 #[derive(Debug, Args)]
 pub struct GrowthOptions {
     /// Binary for castor demo
@@ -105,15 +106,28 @@ struct ResourceUsage {
     bytes: f64,
 }
 
+/// CPUs in use and replication traffic without load.
+#[derive(Clone, Copy)]
+struct IdleUsage {
+    cpus: f64,
+    bytes_per_second: f64,
+}
+
+/// CPU time and replication traffic of one operation.
+struct OperationCost {
+    nodes_us: f64,
+    nginx_us: f64,
+    bytes: f64,
+}
+
 /// The measurements for one cluster size in one round.
 struct SizeResult {
     nodes: usize,
     /// Resident MiB of the largest node before any load.
     resident_mib: f64,
-    /// CPUs in use and replication bytes per second, without load.
-    idle: (f64, f64),
-    /// Cost per ticket at the fixed rate: node CPU in µs, nginx CPU in µs, and bytes.
-    cost: (f64, f64, f64),
+    idle: IdleUsage,
+    /// Cost per ticket at the fixed rate.
+    cost: OperationCost,
     paced: LoadResult,
     saturated: LoadResult,
     /// Node CPU per login in µs, and the results of the login load.
@@ -173,8 +187,8 @@ async fn run_rounds(
             };
             print_status(&format!(
                 "{nodes} nodes: {:.0} µs and {:.0} bytes a ticket at {:.0}/s; at most {:.0}/s",
-                size.cost.0,
-                size.cost.2,
+                size.cost.nodes_us,
+                size.cost.bytes,
                 options.rate_for(*nodes),
                 size.saturated.rate()
             ));
@@ -228,31 +242,25 @@ async fn measure(
     }
     let (after, seconds) = (usage().await, clock::since(start).as_secs_f64());
     let cpu_seconds = after.nodes.saturating_sub(before.nodes).as_secs_f64();
-    let idle = (
-        cpu_seconds / seconds,
-        (after.bytes - before.bytes) / seconds,
-    );
+    let idle = IdleUsage {
+        cpus: cpu_seconds / seconds,
+        bytes_per_second: (after.bytes - before.bytes) / seconds,
+    };
     let target = LoadTarget::for_cluster(harness, RequestRoute::Proxy, options.connections).await?;
     let count = harness.cluster.nodes.len();
     let mut plan = options.plan(LoadOperation::Pair, options.rate_for(count));
     // Warm up in a separate load, so that usage is sampled over the measured load only.
-    load::run(
-        &target,
-        &LoadPlan {
-            duration: WARMUP,
-            ..plan.clone()
-        },
-        stop,
-    )
-    .await?;
+    let warmup = LoadPlan {
+        duration: WARMUP,
+        ..plan.clone()
+    };
+    load::run(&target, &warmup, stop).await?;
     let measure_cost = async |plan: &LoadPlan| {
         let (before, start) = (usage().await, clock::monotonic());
         let result = load::run(&target, plan, stop).await?;
         let (after, seconds) = (usage().await, clock::since(start).as_secs_f64());
-        anyhow::Ok((
-            cost_per_ticket(&before, &after, idle, seconds, &result),
-            result,
-        ))
+        let cost = cost_per_ticket(&before, &after, idle, seconds, &result);
+        anyhow::Ok((cost, result))
     };
     let (cost, paced) = measure_cost(&plan).await?;
     let mut login = None;
@@ -260,7 +268,7 @@ async fn measure(
         let (cost, result) =
             measure_cost(&options.plan(LoadOperation::Login, per_node * count_as_f64(count)))
                 .await?;
-        login = Some((cost.0, result));
+        login = Some((cost.nodes_us, result));
     }
     plan.rate = None;
     plan.warmup = WARMUP;
@@ -277,23 +285,22 @@ async fn measure(
     })
 }
 
-#[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
 fn cost_per_ticket(
     before: &ResourceUsage,
     after: &ResourceUsage,
-    idle: (f64, f64),
+    idle: IdleUsage,
     seconds: f64,
     paced: &LoadResult,
-) -> (f64, f64, f64) {
-    let tickets = (paced.operations as f64).max(1.0);
-    let nodes = after.nodes.saturating_sub(before.nodes).as_secs_f64() - idle.0 * seconds;
+) -> OperationCost {
+    let tickets = as_f64(paced.operations).max(1.0);
+    let nodes = after.nodes.saturating_sub(before.nodes).as_secs_f64() - idle.cpus * seconds;
     let nginx = after.nginx.saturating_sub(before.nginx).as_secs_f64();
-    let bytes = after.bytes - before.bytes - idle.1 * seconds;
-    (
-        nodes / tickets * 1e6,
-        nginx / tickets * 1e6,
-        (bytes / tickets).max(0.0),
-    )
+    let bytes = after.bytes - before.bytes - idle.bytes_per_second * seconds;
+    OperationCost {
+        nodes_us: nodes / tickets * 1e6,
+        nginx_us: nginx / tickets * 1e6,
+        bytes: (bytes / tickets).max(0.0),
+    }
 }
 
 /// Bytes that all nodes have sent to each other.
@@ -358,8 +365,8 @@ fn add_figures(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult
         let mut figure = |name: &str, value: f64, unit: &str| {
             run.add_figure(&format!("{name}_{nodes}"), round(value, 1), unit);
         };
-        figure("ticket_cost", median_of(&|size| size.cost.0), "µs");
-        figure("ticket_bytes", median_of(&|size| size.cost.2), "bytes");
+        figure("ticket_cost", median_of(&|size| size.cost.nodes_us), "µs");
+        figure("ticket_bytes", median_of(&|size| size.cost.bytes), "bytes");
         figure(
             "most_tickets",
             median_of(&|size| size.saturated.rate()),
@@ -368,7 +375,7 @@ fn add_figures(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult
         figure("idle_resident", median_of(&|size| size.resident_mib), "MiB");
         figure(
             "idle_processor",
-            median_of(&|size| size.idle.0) * 100.0 / count_as_f64(*nodes),
+            median_of(&|size| size.idle.cpus) * 100.0 / count_as_f64(*nodes),
             "%",
         );
         if options.sign_ins_per_node.is_some() {
@@ -410,8 +417,11 @@ fn add_plots(run: &mut RunRecord, options: &GrowthOptions, sizes: &[SizeResult])
         "1/s",
     );
     for (plot, value) in [
-        (&mut time, (|size| size.cost.0) as fn(&SizeResult) -> f64),
-        (&mut bytes, |size| size.cost.2),
+        (
+            &mut time,
+            (|size| size.cost.nodes_us) as fn(&SizeResult) -> f64,
+        ),
+        (&mut bytes, |size| size.cost.bytes),
         (&mut throughput, |size| size.saturated.rate()),
     ] {
         let dots = sizes
@@ -455,13 +465,13 @@ fn build_table(options: &GrowthOptions, sizes: &[SizeResult]) -> ReportTable {
         [
             ("nodes", TableCell::from(size.nodes)),
             ("done/s", round(size.paced.rate(), 1).into()),
-            ("nodes, µs a ticket", round(size.cost.0, 0).into()),
-            ("nginx, µs a ticket", round(size.cost.1, 0).into()),
-            ("bytes a ticket", round(size.cost.2, 0).into()),
+            ("nodes, µs a ticket", round(size.cost.nodes_us, 0).into()),
+            ("nginx, µs a ticket", round(size.cost.nginx_us, 0).into()),
+            ("bytes a ticket", round(size.cost.bytes, 0).into()),
             ("validation p99, ms", round(p99, 2).into()),
             ("at most: tickets/s", round(size.saturated.rate(), 0).into()),
-            ("idle: CPUs", round(size.idle.0, 4).into()),
-            ("idle: bytes/s", round(size.idle.1, 0).into()),
+            ("idle: CPUs", round(size.idle.cpus, 4).into()),
+            ("idle: bytes/s", round(size.idle.bytes_per_second, 0).into()),
             ("idle: MiB a node", round(size.resident_mib, 1).into()),
         ]
     });
@@ -499,16 +509,19 @@ mod tests {
             operations: 1_000,
             ..LoadResult::default()
         };
-        let (nodes, nginx, bytes) = cost_per_ticket(
+        let cost = cost_per_ticket(
             &usage(0, 0.0),
             &usage(1_000, 52_000.0),
-            (0.05, 1_000.0),
+            IdleUsage {
+                cpus: 0.05,
+                bytes_per_second: 1_000.0,
+            },
             2.0,
             &paced,
         );
-        assert!((nodes - 900.0).abs() < 1e-6, "{nodes}");
-        assert!((nginx - 500.0).abs() < 1e-6, "{nginx}");
-        assert!((bytes - 50.0).abs() < 1e-6, "{bytes}");
+        assert!((cost.nodes_us - 900.0).abs() < 1e-6, "{}", cost.nodes_us);
+        assert!((cost.nginx_us - 500.0).abs() < 1e-6, "{}", cost.nginx_us);
+        assert!((cost.bytes - 50.0).abs() < 1e-6, "{}", cost.bytes);
     }
 
     #[test]

@@ -73,7 +73,7 @@ impl LoadOperation {
     }
 }
 
-/// How much of it, as commands take it.
+/// The options that set the size of a load.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct LoadOptions {
     /// Number of connections, each with one request at a time

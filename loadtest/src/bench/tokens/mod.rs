@@ -50,7 +50,7 @@ const MAX_P256_VALIDATIONS: f64 = 1.2;
 /// The share of the baseline rate that `userinfo` and introspection should reach.
 const MIN_BASELINE_SHARE: f64 = 0.5;
 
-/// What to do.
+/// The options of `bench tokens`.
 #[derive(Debug, Args)]
 pub struct TokenBenchOptions {
     /// Binary for castor demo
@@ -403,7 +403,7 @@ fn record_results(run: &mut RunRecord, costs: &RequestCosts, signature: Duration
             MAX_P256_VALIDATIONS,
         ),
     ] {
-        record_ratio(run, (name, "µs"), micros(cost), micros(cost) / reference);
+        record_ratio(run, name, "µs", micros(cost), micros(cost) / reference);
         check_threshold(run, name, micros(cost) / reference, Threshold::AtMost(max));
     }
     let baseline = micros(costs.baseline);
@@ -412,7 +412,7 @@ fn record_results(run: &mut RunRecord, costs: &RequestCosts, signature: Duration
         ("userinfo", costs.userinfo),
         ("introspection", costs.introspection),
     ] {
-        record_ratio(run, (name, "µs"), micros(cost), baseline / micros(cost));
+        record_ratio(run, name, "µs", micros(cost), baseline / micros(cost));
         check_threshold(
             run,
             name,
