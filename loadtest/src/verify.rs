@@ -163,7 +163,7 @@ pub fn ticket(tally: &mut ResponseTally, response: TicketResponse) -> Option<Str
             FailureKind::Unavailable,
             format!("status {status} to a ticket request"),
         ),
-        TicketResponse::Unexpected(message) => (FailureKind::Malformed, message),
+        TicketResponse::Unexpected(reason) => (FailureKind::Malformed, reason.to_string()),
         TicketResponse::Failed(error) => (FailureKind::NoResponse, error.to_string()),
     };
     tally.record_failure(kind, || message);

@@ -17,9 +17,37 @@ pub enum TicketResponse {
     /// A 5xx status.
     Unavailable(u16),
     /// Any other response.
-    Unexpected(String),
+    Unexpected(NoTicketReason),
     /// No response.
     Failed(CallError),
+}
+
+/// Why a response has neither a ticket nor the login form.
+#[derive(Debug, thiserror::Error)]
+pub enum NoTicketReason {
+    #[error("redirect without Location")]
+    MissingLocation,
+    /// `has_ticket` means that the ticket is malformed or goes to another URL.
+    #[error("redirect elsewhere than to the service with a ticket")]
+    OtherRedirect { has_ticket: bool },
+    #[error("200 with a page that is not the login form")]
+    OtherPage,
+    #[error("status {0}")]
+    OtherStatus(u16),
+}
+
+impl TicketResponse {
+    /// Whether the server denied access to the service. CAS does not specify this response, so an
+    /// error page with status 200 counts, and so does a redirect to an `unauthorizedRedirectUrl`.
+    pub fn is_denial(&self) -> bool {
+        use NoTicketReason::{OtherPage, OtherRedirect, OtherStatus};
+        matches!(
+            self,
+            Self::Unexpected(
+                OtherStatus(401 | 403) | OtherPage | OtherRedirect { has_ticket: false }
+            )
+        )
+    }
 }
 
 /// Parses the response to `GET /login?service=…`.
@@ -44,17 +72,19 @@ pub(crate) fn parse_ticket_parts(
     service: &str,
 ) -> TicketResponse {
     let problem = match (status, location) {
-        (301..=303, None) => "redirect without Location".to_owned(),
+        (301..=303, None) => NoTicketReason::MissingLocation,
         (301..=303, Some(location)) => match extract_ticket(location, service) {
             Some(ticket) => return TicketResponse::Ticket(ticket.to_owned()),
-            None => "redirect elsewhere than to the service with a ticket".to_owned(),
+            None => NoTicketReason::OtherRedirect {
+                has_ticket: location.contains("ticket="),
+            },
         },
         (200, _) if form::find_login(&String::from_utf8_lossy(body)).is_some() => {
             return TicketResponse::LoginForm;
         }
-        (200, _) => "200 with a page that is not the login form".to_owned(),
+        (200, _) => NoTicketReason::OtherPage,
         (500..=599, _) => return TicketResponse::Unavailable(status),
-        _ => format!("status {status}"),
+        _ => NoTicketReason::OtherStatus(status),
     };
     TicketResponse::Unexpected(problem)
 }
@@ -148,5 +178,21 @@ mod tests {
         assert_eq!(mask("ST-12-secretsecret-ab12-cd34"), "ST-12-*****d34");
         assert_eq!(issuer_tag("ST-12-secretsecret-xyz"), None);
         assert_eq!(issuer_tag("ST-12-secretsecret-ab12cd34"), Some("ab12"));
+    }
+
+    #[test]
+    fn errors_and_malformed_tickets_are_not_denials() {
+        for (status, location, is_denial) in [
+            (403, None, true),
+            (302, Some("/denied"), true),
+            (404, None, false),
+            (429, None, false),
+            (302, None, false),
+            (302, Some("/app?ticket=ST_1"), false),
+            (302, Some("/other?ticket=ST-1"), false),
+        ] {
+            let response = parse_ticket_parts(status, location, b"", "/app");
+            assert_eq!(response.is_denial(), is_denial, "{status} {location:?}");
+        }
     }
 }

@@ -12,7 +12,6 @@ use anyhow::{Context, anyhow, bail};
 use super::counts::EventCounts;
 use super::scenario::SwarmScenario;
 use super::target::SwarmTarget;
-use crate::cas::TicketResponse;
 use crate::cas::validation::ValidationResponse;
 use crate::concurrent;
 use crate::harness::UnhealthyError;
@@ -182,7 +181,7 @@ async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCount
         .request_ticket(proxy_url, &target.denied_service)
         .await;
     let logout = browser.logout(proxy_url).await;
-    if !matches!(ticket, TicketResponse::Unexpected(_)) {
+    if !ticket.is_denial() {
         bail!(UnhealthyError(anyhow!(
             "{proxy_url}: the scenario needs a registered service that denies all users, and {} did \
              not deny {}: change its definition, or give another service with --refused-service",

@@ -126,7 +126,7 @@ pub(super) async fn request_denied_ticket(
     context.record_response(|stats| {
         stats.ticket.record(latency);
         stats.current_slice.ticket.record(latency);
-        let refused = matches!(&response, TicketResponse::Unexpected(_));
+        let refused = response.is_denial();
         if refused {
             stats.tally.record_correct();
         } else if let TicketResponse::Ticket(_) = response {
