@@ -96,6 +96,12 @@ impl ResponseTally {
         }
     }
 
+    /// Turns a response that was counted as correct into a failure, after a further check.
+    pub fn reclassify(&mut self, kind: FailureKind, message: impl FnOnce() -> String) {
+        self.correct = self.correct.saturating_sub(1);
+        self.record_failure(kind, message);
+    }
+
     pub fn merge(&mut self, other: Self) {
         self.correct += other.correct;
         for (kind, count) in other.failures {
@@ -178,7 +184,7 @@ pub fn unique_ticket(
 ) -> Option<String> {
     let ticket = ticket(tally, response)?;
     if !issued.insert(&ticket) {
-        tally.record_failure(FailureKind::IssuedTwice, || mask(&ticket));
+        tally.reclassify(FailureKind::IssuedTwice, || mask(&ticket));
     }
     Some(ticket)
 }
@@ -238,8 +244,7 @@ impl ExpectedAttributes {
         attributes.sort();
         let matches = *self.0.get_or_init(|| attributes.clone()) == attributes;
         if !matches {
-            tally.correct = tally.correct.saturating_sub(1);
-            tally.record_failure(FailureKind::WrongAttributes, || {
+            tally.reclassify(FailureKind::WrongAttributes, || {
                 format!("{}: differs from earlier answers in this run", mask(ticket))
             });
         }

@@ -204,11 +204,9 @@ fn verify_validation(
     session.released.entry(service).or_insert(attributes);
     match mismatch {
         Some(mismatch) => {
-            stats
-                .tally
-                .record_failure(FailureKind::WrongAttributes, || {
-                    format!("{}: {mismatch}", cas::mask(ticket))
-                });
+            stats.tally.reclassify(FailureKind::WrongAttributes, || {
+                format!("{}: {mismatch}", cas::mask(ticket))
+            });
             false
         }
         None => true,

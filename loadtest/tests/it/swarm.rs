@@ -138,6 +138,10 @@ async fn each_defect_is_detected() {
         };
         let tally = &outcome.stats.tally;
         assert!(tally.count(expected) > 0, "{defect:?}: {tally:?}");
+        let stats = &outcome.stats;
+        let timed = [&stats.login, &stats.ticket, &stats.validate, &stats.logout];
+        let requests = timed.iter().map(|times| times.count()).sum::<u64>() + stats.replayed;
+        assert_eq!(tally.total(), requests, "{defect:?} is counted once");
         let record = castor_loadtest::swarm::record::build(&outcome, environment());
         assert!(!record.verdict.passed(), "{defect:?} passed");
     })
