@@ -73,9 +73,11 @@ pub struct TokenBenchOptions {
     pub folder: PathBuf,
 }
 
-/// CPU time per request.
+/// CPU time by kind of request.
 #[derive(Debug, Default)]
 struct RequestCosts {
+    /// Completed rounds, which are fewer than planned after an interrupt.
+    rounds: u64,
     validation: Duration,
     rsa: Duration,
     p256: Duration,
@@ -170,6 +172,25 @@ async fn register_clients(castor: &Path, folder: &Path, harness: &Harness) -> an
     Ok(())
 }
 
+impl RequestCosts {
+    /// Converts totals to averages. A round has `count` validations and exchanges of each kind.
+    fn per_request(self, count: u64) -> Self {
+        let average = |total: Duration, per_round: u64| {
+            let requests = u32::try_from(self.rounds * per_round).unwrap_or(u32::MAX);
+            total / requests.max(1)
+        };
+        Self {
+            rounds: self.rounds,
+            validation: average(self.validation, count),
+            rsa: average(self.rsa, count),
+            p256: average(self.p256, count),
+            userinfo: average(self.userinfo, REPEATS),
+            introspection: average(self.introspection, REPEATS),
+            baseline: average(self.baseline, REPEATS),
+        }
+    }
+}
+
 impl TokenBench<'_> {
     async fn measure(&mut self, rounds: u64, folder: &Path) -> anyhow::Result<RequestCosts> {
         let mut costs = RequestCosts::default();
@@ -229,23 +250,12 @@ impl TokenBench<'_> {
                 repeat(&self.harness.client, request, expected).await?;
                 *cost += server.cpu_time().saturating_sub(before);
             }
+            costs.rounds += 1;
             progress.tick();
         }
         progress.finish();
         baseline.stop().await;
-        let total_requests =
-            |per_round| u32::try_from(rounds * per_round).unwrap_or(u32::MAX).max(1);
-        for cost in [&mut costs.validation, &mut costs.rsa, &mut costs.p256] {
-            *cost /= total_requests(self.count);
-        }
-        for cost in [
-            &mut costs.userinfo,
-            &mut costs.introspection,
-            &mut costs.baseline,
-        ] {
-            *cost /= total_requests(REPEATS);
-        }
-        Ok(costs)
+        Ok(costs.per_request(self.count))
     }
 
     fn node_url(&self, index: u64) -> &str {
@@ -419,5 +429,21 @@ fn record_results(run: &mut RunRecord, costs: &RequestCosts, signature: Duration
             baseline / micros(cost),
             Threshold::AtLeast(MIN_BASELINE_SHARE),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn costs_are_averaged_over_completed_rounds() {
+        let totals = RequestCosts {
+            rounds: 2,
+            rsa: Duration::from_secs(1),
+            ..RequestCosts::default()
+        };
+        assert_eq!(totals.per_request(100).rsa, Duration::from_millis(5));
+        assert_eq!(RequestCosts::default().per_request(100).rsa, Duration::ZERO);
     }
 }
