@@ -347,16 +347,21 @@ impl TokenBench<'_> {
                     .call(TestOidcClient::P256.token_request(self.node_url(node), &code))
             };
             let responses: [_; NODES] = tokio::join!(request(0), request(1), request(2)).into();
-            let responses = responses.into_iter().filter_map(Result::ok);
+            let responses: Vec<_> = responses.into_iter().flatten().collect();
             let winners: Vec<String> = responses
-                .filter_map(|response| TestOidcClient::access_token(&response))
+                .iter()
+                .filter_map(TestOidcClient::access_token)
                 .collect();
             let mut is_correct = winners.len() <= 1;
             for token in &winners {
                 let request = TestOidcClient::userinfo_request(self.node_url(index), token);
                 is_correct &= self.harness.client.call(request).await?.status == 401;
             }
-            if is_correct {
+            if winners.is_empty() && !is_refused_by_all(&responses) {
+                let message = || "a code yielded no tokens because requests failed".to_owned();
+                self.tally
+                    .record_failure(FailureKind::NeverValidated, message);
+            } else if is_correct {
                 passed += 1;
                 self.tally.record_correct();
             } else {
@@ -372,6 +377,14 @@ impl TokenBench<'_> {
         progress.finish();
         Ok(passed)
     }
+}
+
+/// A race may have no winner if every node detects the reuse of the code. A request that failed for
+/// another reason says nothing about single use.
+fn is_refused_by_all(responses: &[HttpResponse]) -> bool {
+    let error = |response| TestOidcClient::json_field(response, "error");
+    let errors = responses.iter().filter_map(error);
+    errors.filter(|error| error == "invalid_grant").count() == NODES
 }
 
 fn record_rejection(tally: &mut ResponseTally, response: &HttpResponse) {
@@ -445,5 +458,18 @@ mod tests {
         };
         assert_eq!(totals.per_request(100).rsa, Duration::from_millis(5));
         assert_eq!(RequestCosts::default().per_request(100).rsa, Duration::ZERO);
+    }
+
+    #[test]
+    fn race_without_a_winner_needs_a_refusal_from_every_node() {
+        let response = |error| HttpResponse {
+            status: http::StatusCode::BAD_REQUEST,
+            headers: http::HeaderMap::new(),
+            body: format!(r#"{{"error":"{error}"}}"#).into(),
+        };
+        assert!(is_refused_by_all(&["invalid_grant"; NODES].map(response)));
+        assert!(!is_refused_by_all(&["server_error"; NODES].map(response)));
+        assert!(!is_refused_by_all(&[response("invalid_grant")]));
+        assert!(!is_refused_by_all(&[]));
     }
 }
