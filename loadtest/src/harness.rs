@@ -146,7 +146,7 @@ impl Harness {
                     LoginResponse::Unavailable(status).message_with_hint()
                 }
                 TicketResponse::Ticket(_) => {
-                    "the server accepted a ticket that it never issued".to_owned()
+                    "the server issued a ticket without a login".to_owned()
                 }
                 TicketResponse::Unexpected(message) => format!(
                     "no login form for this service ({message}): register it at the server, or name \

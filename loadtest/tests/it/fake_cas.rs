@@ -71,6 +71,7 @@ pub enum ServerDefect {
     /// No defect: has no REST protocol.
     NoRest,
     AcceptsAnyPassword,
+    IssuesWithoutLogin,
     /// The form is sent to another server.
     PostsElsewhere,
     /// Validations never get a response.
@@ -248,7 +249,8 @@ impl FakeCas {
 
     fn login_page(&self, query: &Fields, headers: &HeaderMap) -> Response {
         let session = session_cookie(headers);
-        let has_session = session.is_some_and(|session| self.is_session_valid(session));
+        let has_session = self.has(ServerDefect::IssuesWithoutLogin)
+            || session.is_some_and(|session| self.is_session_valid(session));
         let lost = self.has(ServerDefect::LosesSessions) && has_session && self.is_every_nth(7);
         if self.has(ServerDefect::NoForm) {
             return respond(

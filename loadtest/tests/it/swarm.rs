@@ -149,6 +149,13 @@ async fn each_defect_is_detected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn preflight_reports_a_ticket_without_a_login() {
+    let setup = FakeCluster::new(&[ServerDefect::IssuesWithoutLogin]).await;
+    let error = setup.harness().preflight().await.unwrap_err().to_string();
+    assert!(error.contains("issued a ticket without a login"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accepted_replay_is_detected() {
     let outcome = run_with_defects(
         &[
