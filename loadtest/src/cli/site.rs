@@ -112,6 +112,9 @@ fn output_report(
         for outcome in &report.outcomes {
             print!("{}", outcome.to_text());
         }
+        for note in &report.skipped {
+            println!("{note}");
+        }
         print!("{}", render_footer(&record));
         println!("{}", report.summary_line());
     }

@@ -71,6 +71,15 @@ pub struct NemesisOptions {
 }
 
 impl NemesisOptions {
+    /// Returns what `nemesis` needs if it cannot run with these options.
+    fn unmet_requirement(&self, nemesis: Nemesis) -> Option<String> {
+        if self.nodes < nemesis.min_nodes() {
+            return Some(format!("{} nodes", nemesis.min_nodes()));
+        }
+        let lacks_binary = nemesis == Nemesis::RollingUpgrade && self.before.is_none();
+        lacks_binary.then(|| "--before, the binary of another release".to_owned())
+    }
+
     /// Returns the OIDC, SAML and TOTP load, if any. Upgrades have none because the earliest
     /// release supports only CAS. `slow-line` has none because it times logins with a real password
     /// hash.

@@ -69,6 +69,9 @@ pub struct NemesisReport {
     pub ended: run::RunCompletion,
     /// One outcome per fault.
     pub outcomes: Vec<NemesisOutcome>,
+    /// One note for each requested fault that did not run.
+    #[serde(skip)]
+    pub skipped: Vec<String>,
     pub environment: RunEnvironment,
 }
 
@@ -154,6 +157,7 @@ impl NemesisReport {
             passed: true,
             ended: run::RunCompletion::Complete,
             outcomes: Vec::new(),
+            skipped: Vec::new(),
             environment,
         }
     }
@@ -182,6 +186,9 @@ impl NemesisReport {
             self.sum(CheckVerdict::call_count),
             self.sum(|verdict| verdict.unknown)
         ));
+        for note in &self.skipped {
+            run.add_note(note.as_str());
+        }
         for outcome in &self.outcomes {
             let label = format!("{}, in the fault", outcome.nemesis);
             run.add_latency(&label, &outcome.pair_time);
@@ -290,4 +297,17 @@ impl NemesisReport {
 
 fn double_validations(verdict: &CheckVerdict) -> u64 {
     verdict.violation_count(SafetyRule::S1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_names_skipped_faults() {
+        let note = "Skipped: cut-line needs 4 nodes.".to_owned();
+        let mut report = NemesisReport::new(RunEnvironment::default());
+        report.skipped.push(note.clone());
+        assert!(report.to_record(Duration::ZERO).notes.contains(&note));
+    }
 }

@@ -56,14 +56,10 @@ pub async fn run_all(
 ) -> anyhow::Result<()> {
     for nemesis in &plan.names {
         let (name, help) = nemesis.name_and_help();
-        if plan.nodes < nemesis.min_nodes() {
-            print_status(&format!("{name} needs {} nodes", nemesis.min_nodes()));
-            continue;
-        }
-        if *nemesis == Nemesis::RollingUpgrade && plan.before.is_none() {
-            print_status(&format!(
-                "{name} needs --before, the binary of another release"
-            ));
+        if let Some(requirement) = plan.unmet_requirement(*nemesis) {
+            let reason = format!("{name} needs {requirement}");
+            print_status(&reason);
+            lock(report).skipped.push(format!("Skipped: {reason}."));
             continue;
         }
         print_status(&format!("{name}: {help}"));
