@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use tokio::task::JoinSet;
 
 use super::context::{EarlyStop, SwarmContext};
 use super::counts::EventCounts;
@@ -144,19 +145,7 @@ pub async fn run(
         nodes: first,
         slice: None,
     }];
-    let mut users = tokio::task::JoinSet::new();
-    match &plan.scenario {
-        SwarmScenario::Population(population) => {
-            let population = Arc::new(population.clone());
-            for index in 0..population.users {
-                let (context, population) = (Arc::clone(&context), Arc::clone(&population));
-                users.spawn(user_task::run_user(context, population, index));
-            }
-        }
-        SwarmScenario::Day(day) => {
-            users.spawn(visits::run_day(Arc::clone(&context), day.clone()));
-        }
-    }
+    let mut users = spawn_users(&context, &plan.scenario);
     let users_done = async { while users.join_next().await.is_some() {} };
     tokio::select! {
         () = users_done => {}
@@ -197,6 +186,23 @@ pub async fn run(
         samples,
     };
     Ok((target, outcome))
+}
+
+fn spawn_users(context: &Arc<SwarmContext>, scenario: &SwarmScenario) -> JoinSet<()> {
+    let mut users = JoinSet::new();
+    match scenario {
+        SwarmScenario::Population(population) => {
+            let population = Arc::new(population.clone());
+            for index in 0..population.users {
+                let (context, population) = (Arc::clone(context), Arc::clone(&population));
+                users.spawn(user_task::run_user(context, population, index));
+            }
+        }
+        SwarmScenario::Day(day) => {
+            users.spawn(visits::run_day(Arc::clone(context), day.clone()));
+        }
+    }
+    users
 }
 
 /// Samples once a second, or less often if the record could not hold that many points. Never
