@@ -79,10 +79,10 @@ impl SignedInRequest {
         };
         let (error_key, minutes) = match error {
             None => (None, 0),
-            Some(EnrollmentError::Rejected(CodeVerification::ClockOff(minutes))) => {
+            Some(EnrollmentError::Rejected(CodeVerification::ClockSkew(minutes))) => {
                 (Some("clock"), minutes.unsigned_abs())
             }
-            Some(EnrollmentError::Rejected(CodeVerification::NotNow)) => (Some("not_now"), 0),
+            Some(EnrollmentError::Rejected(CodeVerification::Unavailable)) => (Some("not_now"), 0),
             Some(EnrollmentError::Webauthn(WebauthnError::UserNotVerified)) => {
                 (Some("not_verified"), 0)
             }

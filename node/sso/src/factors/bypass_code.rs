@@ -217,10 +217,10 @@ impl MfaManager {
         Some(
             match self.update_document(id, user.as_str(), empty, count).await {
                 Ok(Ok(until)) => CodeVerification::BypassCode { until },
-                Ok(Err(())) => CodeVerification::Wrong,
+                Ok(Err(())) => CodeVerification::Invalid,
                 Err(error) => {
                     tracing::warn!(%error, "the use of a bypass code could not be recorded");
-                    CodeVerification::NotNow
+                    CodeVerification::Unavailable
                 }
             },
         )

@@ -66,17 +66,17 @@ impl MfaManager {
         };
         let has_quorum = *deciders == AcceptorSet::Voters;
         if !has_quorum && !self.quorum_override.try_count_attempt(&record.user) {
-            return CodeVerification::NotNow;
+            return CodeVerification::Unavailable;
         }
         let key = self.recovery_key(record.name_for_hashing());
         let verification = match recovery {
             _ if record.matches_enrollment_code(input, &key, self.tickets.date_now()) => {
-                CodeVerification::Pass
+                CodeVerification::EnrollmentCode
             }
             Some(code) => self.consume_recovery_code(record, code, attempt_id).await,
             None => match self.verify_bypass_code(record, input).await {
                 Some(verification) => verification,
-                None if record.is_locked_out() => CodeVerification::Off,
+                None if record.is_locked_out() => CodeVerification::LockedOut,
                 None => {
                     self.verify_totp(&record.totp, input, attempt_id, deciders)
                         .await
@@ -89,11 +89,11 @@ impl MfaManager {
                 self.reset_failures(record).await;
             }
             // The code is consumed when the factor is enrolled.
-            CodeVerification::Pass => {
+            CodeVerification::EnrollmentCode => {
                 permit.record_success().await;
                 self.reset_failures(record).await;
             }
-            CodeVerification::Wrong | CodeVerification::ClockOff(_) => {
+            CodeVerification::Invalid | CodeVerification::ClockSkew(_) => {
                 // Without factors there is nothing to guess.
                 let is_counted = !record.is_protected()
                     || !has_quorum
@@ -102,10 +102,12 @@ impl MfaManager {
                 if !is_counted {
                     // *Security*: reporting the code as invalid would give an attacker an uncounted
                     // guess.
-                    return CodeVerification::NotNow;
+                    return CodeVerification::Unavailable;
                 }
             }
-            CodeVerification::Throttled(_) | CodeVerification::Off | CodeVerification::NotNow => {}
+            CodeVerification::Throttled(_)
+            | CodeVerification::LockedOut
+            | CodeVerification::Unavailable => {}
         }
         verification
     }

@@ -87,14 +87,14 @@ const OUTCOMES: [&str; 6] = ["right", "wrong", "clock", "throttled", "off", "und
 
 fn outcome_label(verification: CodeVerification) -> &'static str {
     match verification {
-        CodeVerification::Valid | CodeVerification::Pass | CodeVerification::BypassCode { .. } => {
-            "right"
-        }
-        CodeVerification::Wrong => "wrong",
-        CodeVerification::ClockOff(_) => "clock",
+        CodeVerification::Valid
+        | CodeVerification::EnrollmentCode
+        | CodeVerification::BypassCode { .. } => "right",
+        CodeVerification::Invalid => "wrong",
+        CodeVerification::ClockSkew(_) => "clock",
         CodeVerification::Throttled(_) => "throttled",
-        CodeVerification::Off => "off",
-        CodeVerification::NotNow => "undecided",
+        CodeVerification::LockedOut => "off",
+        CodeVerification::Unavailable => "undecided",
     }
 }
 
@@ -212,13 +212,13 @@ mod tests {
         let before = series();
         for verification in [
             CodeVerification::Valid,
-            CodeVerification::Pass,
+            CodeVerification::EnrollmentCode,
             CodeVerification::BypassCode { until: 1 },
-            CodeVerification::Wrong,
-            CodeVerification::ClockOff(-2),
+            CodeVerification::Invalid,
+            CodeVerification::ClockSkew(-2),
             CodeVerification::Throttled(1),
-            CodeVerification::Off,
-            CodeVerification::NotNow,
+            CodeVerification::LockedOut,
+            CodeVerification::Unavailable,
         ] {
             for kind in ["code", "key", RECOVERY, ENROLLMENT_CODE, BYPASS_CODE] {
                 metrics.count_verification(kind, verification);

@@ -88,30 +88,43 @@ pub enum MfaReadError {
     Undecryptable,
 }
 
-/// The result of verifying a code or a security key. The `Debug` output of a rejection appears in
-/// the audit log.
+/// The result of verifying a code or a security key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodeVerification {
     /// The code is correct and was not used before.
     Valid,
     /// An enrollment code from the help desk, which lets the user enroll a factor.
-    Pass,
+    EnrollmentCode,
     /// A bypass code, which replaces the second factor. `until` is in milliseconds since the Unix
     /// epoch.
     BypassCode { until: u64 },
     /// The code is incorrect or was already used.
-    Wrong,
+    Invalid,
     /// The authenticator's clock is off by this many minutes. Positive means ahead.
-    ClockOff(i64),
+    ClockSkew(i64),
     /// Too many failed attempts. The user can retry after this many seconds.
     Throttled(u64),
     /// Codes are disabled after too many consecutive failures. The help desk can unlock them.
-    Off,
+    LockedOut,
     /// The code cannot be verified at the moment.
-    NotNow,
+    Unavailable,
 }
 
 impl CodeVerification {
+    /// Returns the text for the audit log, which must not change between releases.
+    pub(crate) fn audit_text(self) -> String {
+        match self {
+            Self::Valid => "Valid".to_owned(),
+            Self::BypassCode { .. } => "BypassCode".to_owned(),
+            Self::EnrollmentCode => "Pass".to_owned(),
+            Self::Invalid => "Wrong".to_owned(),
+            Self::LockedOut => "Off".to_owned(),
+            Self::Unavailable => "NotNow".to_owned(),
+            Self::ClockSkew(minutes) => format!("ClockOff({minutes})"),
+            Self::Throttled(seconds) => format!("Throttled({seconds})"),
+        }
+    }
+
     pub(crate) fn bypass_code_expiry(self) -> Option<u64> {
         match self {
             Self::BypassCode { until } => Some(until),

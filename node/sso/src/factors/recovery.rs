@@ -40,12 +40,12 @@ impl MfaManager {
         attempt_id: &str,
     ) -> CodeVerification {
         let Ok(value) = serde_json::to_vec(&code) else {
-            return CodeVerification::NotNow;
+            return CodeVerification::Unavailable;
         };
         match self.claim_once(&value, attempt_id).await {
             SingleUseOutcome::Accepted => {}
-            SingleUseOutcome::Rejected => return CodeVerification::Wrong,
-            SingleUseOutcome::Undecided => return CodeVerification::NotNow,
+            SingleUseOutcome::Rejected => return CodeVerification::Invalid,
+            SingleUseOutcome::Undecided => return CodeVerification::Unavailable,
         }
         let remove = |record: &mut MfaRecord| {
             let before = record.recovery.len();
@@ -59,7 +59,7 @@ impl MfaManager {
             Ok(_) => CodeVerification::Valid,
             Err(error) => {
                 tracing::warn!(%error, "a recovery code could not be used up");
-                CodeVerification::NotNow
+                CodeVerification::Unavailable
             }
         }
     }

@@ -456,8 +456,8 @@ impl MfaManager {
                 self.quorum_override.record_token_step(serial, step);
                 CodeVerification::Valid
             }
-            SingleUseOutcome::Rejected => CodeVerification::Wrong,
-            SingleUseOutcome::Undecided => CodeVerification::NotNow,
+            SingleUseOutcome::Rejected => CodeVerification::Invalid,
+            SingleUseOutcome::Undecided => CodeVerification::Unavailable,
         }
     }
 
@@ -473,8 +473,8 @@ impl MfaManager {
         let now = clock::timestamp(date);
         let stored = match self.read::<StoredToken>(&token_document_id(serial)) {
             Ok((Some(stored), _)) if stored.authenticator_id == authenticator_id => stored,
-            Ok(_) => return CodeVerification::Wrong,
-            Err(_) => return CodeVerification::NotNow,
+            Ok(_) => return CodeVerification::Invalid,
+            Err(_) => return CodeVerification::Unavailable,
         };
         let last_local_step = self.quorum_override.last_token_step(serial);
         let check = |stored: &StoredToken| {
@@ -486,7 +486,7 @@ impl MfaManager {
         };
         // Rejects nearly all invalid codes without a write.
         if check(&stored) == TokenVerification::Invalid {
-            return CodeVerification::Wrong;
+            return CodeVerification::Invalid;
         }
         if let Some(token) = stored
             .token
@@ -495,7 +495,7 @@ impl MfaManager {
         {
             // The last step is claimed again, so that a retry of the same attempt succeeds.
             let TokenVerification::Valid(clock) = token.verify(&stored.clock, input, now) else {
-                return CodeVerification::Wrong;
+                return CodeVerification::Invalid;
             };
             let step = (clock.last_step.unwrap_or(0), token.digits_and_period().1);
             let claim =
@@ -507,7 +507,7 @@ impl MfaManager {
             let stored = stored
                 .as_mut()
                 .filter(|stored| stored.authenticator_id == authenticator_id);
-            let stored = stored.ok_or(CodeVerification::Wrong)?;
+            let stored = stored.ok_or(CodeVerification::Invalid)?;
             match check(stored) {
                 TokenVerification::Valid(clock) => {
                     stored.clock = clock;
@@ -522,10 +522,10 @@ impl MfaManager {
                 }
                 TokenVerification::NeedsResync(clock) => {
                     stored.clock = clock;
-                    Ok(CodeVerification::Wrong)
+                    Ok(CodeVerification::Invalid)
                 }
                 TokenVerification::Repeated | TokenVerification::Invalid => {
-                    Err(CodeVerification::Wrong)
+                    Err(CodeVerification::Invalid)
                 }
             }
         };
@@ -536,7 +536,7 @@ impl MfaManager {
             Ok(Ok(verification) | Err(verification)) => verification,
             Err(error) => {
                 tracing::warn!(%error, "the code of a token could not be used up");
-                CodeVerification::NotNow
+                CodeVerification::Unavailable
             }
         }
     }

@@ -48,18 +48,18 @@ impl RequestContext<'_> {
                     );
                 }
             }
-            CodeVerification::Wrong | CodeVerification::ClockOff(_) => {
+            CodeVerification::Invalid | CodeVerification::ClockSkew(_) => {
                 factors.notify_failed_attempts(self.build_notification(
                     user,
                     attributes,
                     MfaEvent::FailedAttempts,
                 ));
             }
-            CodeVerification::Pass
+            CodeVerification::EnrollmentCode
             | CodeVerification::BypassCode { .. }
             | CodeVerification::Throttled(_)
-            | CodeVerification::Off
-            | CodeVerification::NotNow => {}
+            | CodeVerification::LockedOut
+            | CodeVerification::Unavailable => {}
         }
     }
 

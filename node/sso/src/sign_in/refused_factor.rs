@@ -24,18 +24,22 @@ pub(crate) fn classify_failure(
     verification: CodeVerification,
 ) -> FactorFailure {
     match verification {
-        CodeVerification::ClockOff(minutes) => FactorFailure::ClockOff(minutes.unsigned_abs()),
+        CodeVerification::ClockSkew(minutes) => FactorFailure::ClockSkew(minutes.unsigned_abs()),
         CodeVerification::Throttled(seconds) => FactorFailure::Throttled(seconds),
-        CodeVerification::Off => FactorFailure::Off,
-        // Only `NotNow` is expected here. The others are not failures.
-        CodeVerification::NotNow
+        CodeVerification::LockedOut => FactorFailure::LockedOut,
+        // Only `Unavailable` is expected here. The others are not failures.
+        CodeVerification::Unavailable
         | CodeVerification::Valid
-        | CodeVerification::Pass
-        | CodeVerification::BypassCode { .. } => FactorFailure::NotNow,
-        CodeVerification::Wrong if input.factor == Factor::SecurityKey => FactorFailure::WrongKey,
-        CodeVerification::Wrong if input.is_enrollment => FactorFailure::Wrong,
-        CodeVerification::Wrong if record.enrollment_code.is_some() => FactorFailure::WrongPass,
-        CodeVerification::Wrong => classify_invalid_code(factors, record, input),
+        | CodeVerification::EnrollmentCode
+        | CodeVerification::BypassCode { .. } => FactorFailure::Unavailable,
+        CodeVerification::Invalid if input.factor == Factor::SecurityKey => {
+            FactorFailure::InvalidAssertion
+        }
+        CodeVerification::Invalid if input.is_enrollment => FactorFailure::InvalidCode,
+        CodeVerification::Invalid if record.enrollment_code.is_some() => {
+            FactorFailure::InvalidBypassCode
+        }
+        CodeVerification::Invalid => classify_invalid_code(factors, record, input),
     }
 }
 
@@ -50,31 +54,31 @@ fn classify_invalid_code(
     let may_be_bypass_code =
         || record.recovery.is_empty() || factors.active_bypass_code(record).is_some();
     match input.field {
-        FactorField::BypassCode => FactorFailure::WrongPass,
-        FactorField::Recovery => FactorFailure::WrongRecovery,
-        FactorField::Code if is_long && may_be_bypass_code() => FactorFailure::WrongPass,
-        FactorField::Code if is_long => FactorFailure::WrongRecovery,
-        FactorField::Code if record.has_only_tokens() => FactorFailure::WrongToken,
-        FactorField::Code => FactorFailure::Wrong,
+        FactorField::BypassCode => FactorFailure::InvalidBypassCode,
+        FactorField::Recovery => FactorFailure::InvalidRecoveryCode,
+        FactorField::Code if is_long && may_be_bypass_code() => FactorFailure::InvalidBypassCode,
+        FactorField::Code if is_long => FactorFailure::InvalidRecoveryCode,
+        FactorField::Code if record.has_only_tokens() => FactorFailure::InvalidTokenCode,
+        FactorField::Code => FactorFailure::InvalidCode,
     }
 }
 
 /// Returns the reason that the help desk sees.
 pub(crate) fn audit_reason(failure: FactorFailure) -> RefusalReason {
     match failure {
-        FactorFailure::Wrong => RefusalReason::WrongFactor,
-        FactorFailure::WrongToken => RefusalReason::WrongToken,
-        FactorFailure::WrongKey => RefusalReason::WrongKey,
-        FactorFailure::WrongRecovery => RefusalReason::WrongRecovery,
-        FactorFailure::WrongPass => RefusalReason::WrongBypassCode,
-        FactorFailure::ClockOff(_) => RefusalReason::PhoneClock,
+        FactorFailure::InvalidCode => RefusalReason::WrongFactor,
+        FactorFailure::InvalidTokenCode => RefusalReason::WrongToken,
+        FactorFailure::InvalidAssertion => RefusalReason::WrongKey,
+        FactorFailure::InvalidRecoveryCode => RefusalReason::WrongRecovery,
+        FactorFailure::InvalidBypassCode => RefusalReason::WrongBypassCode,
+        FactorFailure::ClockSkew(_) => RefusalReason::PhoneClock,
         FactorFailure::Throttled(_) => RefusalReason::FactorThrottled,
-        FactorFailure::Off => RefusalReason::CodesLocked,
-        FactorFailure::NotNow => RefusalReason::FactorUnavailable,
+        FactorFailure::LockedOut => RefusalReason::CodesLocked,
+        FactorFailure::Unavailable => RefusalReason::FactorUnavailable,
         FactorFailure::Duo(DuoFailure::Denied) => RefusalReason::DuoDenied,
-        FactorFailure::Duo(DuoFailure::Down) => RefusalReason::DuoDown,
-        FactorFailure::Duo(DuoFailure::Broken) => RefusalReason::DuoBroken,
-        FactorFailure::Duo(DuoFailure::Nameless) => RefusalReason::DuoNameMissing,
+        FactorFailure::Duo(DuoFailure::Unreachable) => RefusalReason::DuoDown,
+        FactorFailure::Duo(DuoFailure::ProtocolError) => RefusalReason::DuoBroken,
+        FactorFailure::Duo(DuoFailure::MissingUserName) => RefusalReason::DuoNameMissing,
     }
 }
 
@@ -93,7 +97,7 @@ pub(crate) fn api_audit_reason(
     };
     match verification {
         // An enrollment code is useless here, because API clients cannot enroll a factor.
-        CodeVerification::Pass => RefusalReason::NoFactor,
+        CodeVerification::EnrollmentCode => RefusalReason::NoFactor,
         _ => audit_reason(classify_failure(factors, record, input, verification)),
     }
 }

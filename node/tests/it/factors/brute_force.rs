@@ -50,11 +50,14 @@ async fn totp_is_disabled_after_100_consecutive_failures() {
         .update(&UserName::from_stored("casuser"), "casuser", add)
         .await
         .unwrap();
-    for (failures, expected) in [(99, CodeVerification::Valid), (100, CodeVerification::Off)] {
+    for (failures, expected) in [
+        (99, CodeVerification::Valid),
+        (100, CodeVerification::LockedOut),
+    ] {
         for number in 0..failures {
             assert_eq!(
                 verify_code(node, WRONG_CODE).await,
-                CodeVerification::Wrong,
+                CodeVerification::Invalid,
                 "{number}"
             );
             clear_throttle(node).await;
@@ -70,7 +73,10 @@ async fn totp_is_disabled_after_100_consecutive_failures() {
         CodeVerification::Valid
     );
     assert!(!mfa_record(node, "casuser").is_locked_out());
-    assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+    assert_eq!(
+        verify_code(node, WRONG_CODE).await,
+        CodeVerification::Invalid
+    );
     // The stored failure counter is listed neither as a user nor as an unreadable record.
     let (listed, unreadable) = factors.list_records().unwrap();
     assert_eq!((listed.len(), unreadable), (1, 0));
@@ -110,7 +116,10 @@ async fn codes_are_always_throttled_and_operator_can_clear() {
     let node = &cluster.nodes[0];
     let mut phone = enroll_totp(node, "casuser", "Phone").await;
     for _ in 0..5 {
-        assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+        assert_eq!(
+            verify_code(node, WRONG_CODE).await,
+            CodeVerification::Invalid
+        );
     }
     let code = phone.next_code();
     assert!(matches!(
@@ -166,6 +175,6 @@ async fn without_quorum_records_are_read_only_and_codes_unverified() {
             .verify_code(&jane, WRONG_CODE, "1")
             .await
             .verification,
-        CodeVerification::NotNow
+        CodeVerification::Unavailable
     );
 }

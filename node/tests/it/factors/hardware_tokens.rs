@@ -147,7 +147,7 @@ async fn token_is_assigned_by_serial_alongside_other_factors() {
     );
     assert_eq!(
         verify_code(node, "casuser", &code, "again").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
     // The authenticator app still works.
     open_account_page(node, CASUSER, Some(&mut phone)).await;
@@ -218,7 +218,7 @@ async fn code_is_single_use_across_token_owners() {
     );
     assert_eq!(
         verify_code(node, "casuser", &code, "second").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
     // A reset unassigns the token. The next owner cannot reuse the previous owner's code.
     super::resets::reset_mfa(node, AdminCaller::Socket, "casuser").await;
@@ -226,7 +226,7 @@ async fn code_is_single_use_across_token_owners() {
     assert_eq!(status, 200, "{response}");
     assert_eq!(
         verify_code(node, "professor", &code, "third").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
     let next = token_code(node, &token, 60);
     assert_eq!(
@@ -270,11 +270,11 @@ async fn without_quorum_code_invalidates_itself_and_earlier_codes() {
     );
     assert_eq!(
         verify_code(node, "casuser", &later, "two").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
     assert_eq!(
         verify_code(node, "casuser", &earlier, "3").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
 }
 
@@ -288,7 +288,7 @@ async fn two_consecutive_codes_resynchronize_token() {
     let codes = [600, 630].map(|offset| token_code(node, &token, offset));
     assert_eq!(
         verify_code(node, "casuser", &codes[0], "a").await,
-        CodeVerification::Wrong
+        CodeVerification::Invalid
     );
     assert_eq!(
         verify_code(node, "casuser", &codes[1], "b").await,

@@ -14,7 +14,10 @@ async fn code_needs_opt_in_works_once_and_is_audited() {
     let node = &cluster.nodes[0];
     let code = enroll_totp(node, "casuser", "Phone").await.next_code();
     node.lose_quorum().await;
-    assert_eq!(verify_code(node, &code).await, CodeVerification::NotNow);
+    assert_eq!(
+        verify_code(node, &code).await,
+        CodeVerification::Unavailable
+    );
 
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
     let mut user = browser();
@@ -38,10 +41,16 @@ async fn node_allows_ten_guesses_per_user() {
     node.reconfigure(|config| config.factors.accept_without_quorum = true);
     node.lose_quorum().await;
     for _ in 0..10 {
-        assert_eq!(verify_code(node, WRONG_CODE).await, CodeVerification::Wrong);
+        assert_eq!(
+            verify_code(node, WRONG_CODE).await,
+            CodeVerification::Invalid
+        );
         clear_throttle(node).await;
     }
-    assert_eq!(verify_code(node, &code).await, CodeVerification::NotNow);
+    assert_eq!(
+        verify_code(node, &code).await,
+        CodeVerification::Unavailable
+    );
 }
 
 #[tokio::test]

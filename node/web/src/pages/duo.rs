@@ -35,26 +35,36 @@ pub struct DuoRetry {
     pub help: Option<String>,
 }
 
-/// Why a Duo login failed. The `Debug` output can appear in the audit log.
+/// Why a Duo login failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DuoFailure {
     /// Duo or the user denied the login.
     Denied,
     /// Duo does not respond.
-    Down,
+    Unreachable,
     /// Duo rejected the request, or its response is invalid.
-    Broken,
+    ProtocolError,
     /// The user has no Duo user name.
-    Nameless,
+    MissingUserName,
 }
 
 impl DuoFailure {
+    /// Returns the text for the audit log, which must not change between releases.
+    pub(super) fn audit_text(self) -> &'static str {
+        match self {
+            Self::Denied => "Denied",
+            Self::Unreachable => "Down",
+            Self::ProtocolError => "Broken",
+            Self::MissingUserName => "Nameless",
+        }
+    }
+
     pub(super) fn message_key(self) -> &'static str {
         match self {
             Self::Denied => "duo_denied",
-            Self::Down => "duo_down",
-            Self::Broken => "duo_broken",
-            Self::Nameless => "duo_nameless",
+            Self::Unreachable => "duo_down",
+            Self::ProtocolError => "duo_broken",
+            Self::MissingUserName => "duo_nameless",
         }
     }
 
@@ -63,8 +73,8 @@ impl DuoFailure {
     pub fn status(self) -> StatusCode {
         match self {
             Self::Denied => StatusCode::UNAUTHORIZED,
-            Self::Nameless => StatusCode::FORBIDDEN,
-            Self::Down | Self::Broken => StatusCode::FAILED_DEPENDENCY,
+            Self::MissingUserName => StatusCode::FORBIDDEN,
+            Self::Unreachable | Self::ProtocolError => StatusCode::FAILED_DEPENDENCY,
         }
     }
 }
@@ -85,7 +95,7 @@ impl DuoPage {
                 action => retry.action.as_str(),
                 attempt => retry.attempt.as_str(),
                 failure => messages::text(texts, retry.failure.message_key()),
-                can_retry => retry.failure != DuoFailure::Nameless,
+                can_retry => retry.failure != DuoFailure::MissingUserName,
                 reference => retry.reference.as_str(),
                 help => retry.help.as_deref(),
                 flow_fields => Value::from_safe_string(flow_fields(&retry.execution, "factor")),
@@ -99,7 +109,7 @@ impl DuoPage {
             execution: "AAAA_-sample".into(),
             action: "login?service=x".into(),
             attempt: "TST-1-sample".into(),
-            failure: DuoFailure::Down,
+            failure: DuoFailure::Unreachable,
             reference: "1234-5678".into(),
             help: Some("https://id.example.edu/proof".into()),
         };

@@ -105,43 +105,59 @@ impl FactorField {
     }
 }
 
-/// Why a second factor was rejected. The `Debug` output appears in the audit log.
+/// Why a second factor was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FactorFailure {
     /// The TOTP code is incorrect or was already used.
-    Wrong,
-    /// Like `Wrong`, for a hardware token.
-    WrongToken,
+    InvalidCode,
+    /// Like `InvalidCode`, for a hardware token.
+    InvalidTokenCode,
     /// The WebAuthn assertion is invalid.
-    WrongKey,
+    InvalidAssertion,
     /// The recovery code is incorrect or was already used.
-    WrongRecovery,
+    InvalidRecoveryCode,
     /// The bypass code or enrollment code is incorrect or has expired.
-    WrongPass,
+    InvalidBypassCode,
     /// The authenticator's clock is off by this many minutes.
-    ClockOff(u64),
+    ClockSkew(u64),
     /// Too many failed attempts. The user can retry after this many seconds.
     Throttled(u64),
     /// Codes are disabled after too many consecutive failures.
-    Off,
+    LockedOut,
     /// The factor cannot be verified at the moment.
-    NotNow,
+    Unavailable,
     /// The Duo login failed.
     Duo(DuoFailure),
 }
 
 impl FactorFailure {
+    /// Returns the text for the audit log, which must not change between releases.
+    pub fn audit_text(self) -> String {
+        match self {
+            Self::InvalidCode => "Wrong".to_owned(),
+            Self::InvalidTokenCode => "WrongToken".to_owned(),
+            Self::InvalidAssertion => "WrongKey".to_owned(),
+            Self::InvalidRecoveryCode => "WrongRecovery".to_owned(),
+            Self::InvalidBypassCode => "WrongPass".to_owned(),
+            Self::LockedOut => "Off".to_owned(),
+            Self::Unavailable => "NotNow".to_owned(),
+            Self::ClockSkew(minutes) => format!("ClockOff({minutes})"),
+            Self::Throttled(seconds) => format!("Throttled({seconds})"),
+            Self::Duo(failure) => format!("Duo({})", failure.audit_text()),
+        }
+    }
+
     fn text(self, texts: &LocalizedMessages) -> String {
         let (key, number) = match self {
-            Self::Wrong => ("factor_wrong", 0),
-            Self::WrongToken => ("factor_token_wrong", 0),
-            Self::WrongKey => ("factor_key_failed", 0),
-            Self::WrongRecovery => ("factor_recovery_wrong", 0),
-            Self::WrongPass => ("factor_day_pass_wrong", 0),
-            Self::ClockOff(minutes) => ("factor_clock", minutes),
+            Self::InvalidCode => ("factor_wrong", 0),
+            Self::InvalidTokenCode => ("factor_token_wrong", 0),
+            Self::InvalidAssertion => ("factor_key_failed", 0),
+            Self::InvalidRecoveryCode => ("factor_recovery_wrong", 0),
+            Self::InvalidBypassCode => ("factor_day_pass_wrong", 0),
+            Self::ClockSkew(minutes) => ("factor_clock", minutes),
             Self::Throttled(seconds) => ("factor_throttled", seconds),
-            Self::Off => ("factor_off", 0),
-            Self::NotNow => ("factor_not_now", 0),
+            Self::LockedOut => ("factor_off", 0),
+            Self::Unavailable => ("factor_not_now", 0),
             Self::Duo(failure) => (failure.message_key(), 0),
         };
         messages::text_with_count(texts, key, number)
@@ -165,7 +181,7 @@ impl FactorPage {
         });
         let failed = match self.failure {
             // These failures do not belong to an input field.
-            None | Some(FactorFailure::WrongKey | FactorFailure::Duo(_)) => "",
+            None | Some(FactorFailure::InvalidAssertion | FactorFailure::Duo(_)) => "",
             Some(_) => self.failed_field.as_str(),
         };
         context! {
@@ -180,7 +196,7 @@ impl FactorPage {
             remember,
             setup,
             failure => self.failure.map(|failure| match failure {
-                FactorFailure::WrongPass if self.needs_enrollment_code => text("factor_pass_wrong"),
+                FactorFailure::InvalidBypassCode if self.needs_enrollment_code => text("factor_pass_wrong"),
                 failure => failure.text(texts),
             }),
             failed,

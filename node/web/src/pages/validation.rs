@@ -233,7 +233,7 @@ pub(super) fn sample_factor() -> FactorPage {
         setup: Some(NewRecoveryCodes(vec!["ABCD-EFGH".into()])),
         can_skip: true,
         help: Some("https://www.example.org/".into()),
-        failure: Some(FactorFailure::ClockOff(4)),
+        failure: Some(FactorFailure::ClockSkew(4)),
         failed_field: FactorField::Code,
     }
 }

@@ -197,7 +197,7 @@ async fn verify_code(
             return Ok(FactorProof::BypassCode { expires_at });
         }
         CodeVerification::Throttled(seconds) => ApiLoginError::CodeThrottled(seconds),
-        CodeVerification::NotNow => ApiLoginError::Unavailable,
+        CodeVerification::Unavailable => ApiLoginError::Unavailable,
         _ => ApiLoginError::Rejected,
     };
     let details = RefusalDetails::new(
@@ -207,7 +207,7 @@ async fn verify_code(
     context.audit_refusal(
         AuditAction::SecondFactorFailed,
         user_name,
-        format!("second factor: {verification:?}"),
+        format!("second factor: {}", verification.audit_text()),
         details,
     );
     Err(error)

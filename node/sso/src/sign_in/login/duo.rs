@@ -117,7 +117,7 @@ impl RequestContext<'_> {
         };
         let (request, duo) = (login.request, &config.factors.duo);
         let Some(user) = login.pending.duo_user_name(duo.user_attribute.as_deref()) else {
-            let cause = (DuoFailure::Nameless, "the user has no Duo user name");
+            let cause = (DuoFailure::MissingUserName, "the user has no Duo user name");
             return self.render_duo_failure(login, cause).await;
         };
         if request.duo_policy().effective_failure_mode(duo) != DuoOutageMode::Unchecked
@@ -276,8 +276,8 @@ impl RequestContext<'_> {
 
     async fn handle_duo_error(&self, login: DuoLogin<'_>, error: &DuoError) -> Response {
         let (failure, detail) = match error {
-            DuoError::Down(detail) => (DuoFailure::Down, detail),
-            DuoError::Failed(detail) => (DuoFailure::Broken, detail),
+            DuoError::Down(detail) => (DuoFailure::Unreachable, detail),
+            DuoError::Failed(detail) => (DuoFailure::ProtocolError, detail),
             DuoError::Denied(detail) => (DuoFailure::Denied, detail),
         };
         self.render_duo_failure(login, (failure, detail)).await
@@ -297,8 +297,8 @@ impl RequestContext<'_> {
         );
         self.count_duo(match failure {
             DuoFailure::Denied => DuoOutcome::Denied,
-            DuoFailure::Down => DuoOutcome::Down,
-            DuoFailure::Broken | DuoFailure::Nameless => DuoOutcome::Failed,
+            DuoFailure::Unreachable => DuoOutcome::Down,
+            DuoFailure::ProtocolError | DuoFailure::MissingUserName => DuoOutcome::Failed,
         });
         pending.tries += 1;
         if pending.tries >= MAX_FAILURES {

@@ -97,10 +97,10 @@ impl RequestContext<'_> {
                 self.notify_user(recipient, MfaEvent::Added(factor), &self.client.request_id);
                 CodeVerification::Valid
             }
-            Ok(false) => CodeVerification::Wrong,
+            Ok(false) => CodeVerification::Invalid,
             Err(error) => {
                 tracing::warn!(%error, "a second factor could not be registered");
-                CodeVerification::NotNow
+                CodeVerification::Unavailable
             }
         }
     }

@@ -125,7 +125,7 @@ impl RequestContext<'_> {
                 };
                 return self.complete_mfa(request, pending, verified).await;
             }
-            CodeVerification::Pass => {
+            CodeVerification::EnrollmentCode => {
                 pending.setup =
                     Some(self.derive_enrollment_secrets(&browser, &pending.user.name, &record));
                 pending.enrollment_code.clone_from(&record.enrollment_code);
@@ -158,7 +158,7 @@ impl RequestContext<'_> {
             refused_factor::audit_reason(failure),
             request.service_address(),
         );
-        let message = format!("second factor: {failure:?}");
+        let message = format!("second factor: {}", failure.audit_text());
         self.audit_refusal(
             AuditAction::SecondFactorFailed,
             Some(pending.user.name.as_str()),
@@ -168,7 +168,7 @@ impl RequestContext<'_> {
         // The other results do not mean that the code was incorrect.
         if matches!(
             result,
-            CodeVerification::Wrong | CodeVerification::ClockOff(_)
+            CodeVerification::Invalid | CodeVerification::ClockSkew(_)
         ) {
             pending.tries += 1;
         }
@@ -248,7 +248,7 @@ impl RequestContext<'_> {
         let is_accepted = pending.accepts(factor) || expects_enrollment_code;
         // *Security*: with a sealed attempt, a response that is not single-use could be replayed.
         if !is_accepted || (pending.is_sealed && !kind.is_single_use()) {
-            return CodeVerification::Wrong;
+            return CodeVerification::Invalid;
         }
         let (config, seed) = (self.sso.config.load_full(), pending.seed());
         let context = FactorContext {
@@ -272,7 +272,7 @@ impl RequestContext<'_> {
                 Err(EnrollmentError::Rejected(failure)) => failure,
                 Err(EnrollmentError::Webauthn(error)) => {
                     tracing::info!(%error, "a new security key was refused");
-                    CodeVerification::Wrong
+                    CodeVerification::Invalid
                 }
             };
         }

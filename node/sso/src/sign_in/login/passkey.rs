@@ -177,9 +177,9 @@ impl RequestContext<'_> {
             Err(denial) => denial,
         };
         factors.count_passkey(match denial.failure {
-            LoginFailure::Passkey(PasskeyFailure::Unavailable) => CodeVerification::NotNow,
+            LoginFailure::Passkey(PasskeyFailure::Unavailable) => CodeVerification::Unavailable,
             LoginFailure::Throttled { seconds } => CodeVerification::Throttled(seconds),
-            _ => CodeVerification::Wrong,
+            _ => CodeVerification::Invalid,
         });
         let details = RefusalDetails::new(denial.reason, request.service_address())
             .with_detail(&denial.message);

@@ -232,7 +232,7 @@ impl FactorKind for TotpFactor {
     ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>> {
         let secret = TotpSecret::from_base32(&context.seed.secret);
         Box::pin(async move {
-            let secret = secret.map_err(|_| CodeVerification::NotNow)?;
+            let secret = secret.map_err(|_| CodeVerification::Unavailable)?;
             let authenticator =
                 factors.new_totp(response.name, factors.tickets.date_now(), &secret);
             let candidates = std::slice::from_ref(&authenticator);
@@ -291,14 +291,14 @@ impl MfaManager {
         deciders: &AcceptorSet,
     ) -> CodeVerification {
         let now = clock::timestamp(self.tickets.date_now());
-        let mut verification = CodeVerification::Wrong;
+        let mut verification = CodeVerification::Invalid;
         for authenticator in authenticators {
             if let Some(serial) = authenticator.token_serial() {
                 match self
                     .verify_token_code((serial, &authenticator.id), input, attempt_id, deciders)
                     .await
                 {
-                    CodeVerification::Wrong => continue,
+                    CodeVerification::Invalid => continue,
                     result => return result,
                 }
             }
@@ -311,7 +311,7 @@ impl MfaManager {
                 // was guessed.
                 TotpVerification::ClockSkew { minutes, .. } if minutes > 0 => {}
                 TotpVerification::ClockSkew { minutes, .. } => {
-                    verification = CodeVerification::ClockOff(minutes)
+                    verification = CodeVerification::ClockSkew(minutes)
                 }
                 TotpVerification::Valid { step } => {
                     return match self
@@ -320,8 +320,8 @@ impl MfaManager {
                         .await
                     {
                         SingleUseOutcome::Accepted => CodeVerification::Valid,
-                        SingleUseOutcome::Rejected => CodeVerification::Wrong,
-                        SingleUseOutcome::Undecided => CodeVerification::NotNow,
+                        SingleUseOutcome::Rejected => CodeVerification::Invalid,
+                        SingleUseOutcome::Undecided => CodeVerification::Unavailable,
                     };
                 }
             }

@@ -74,7 +74,7 @@ impl FactorKind for DuoFactor {
         _: &FactorContext<'a>,
         _: FactorResponse<'a>,
     ) -> FactorFuture<'a, FactorOutcome> {
-        let (verification, audit_note) = (CodeVerification::Wrong, None);
+        let (verification, audit_note) = (CodeVerification::Invalid, None);
         Box::pin(std::future::ready(FactorOutcome {
             verification,
             audit_note,
@@ -87,6 +87,6 @@ impl FactorKind for DuoFactor {
         _: &FactorContext<'a>,
         _: FactorResponse<'a>,
     ) -> FactorFuture<'a, Result<EnrollFn, EnrollmentError>> {
-        Box::pin(async { Err(CodeVerification::Wrong.into()) })
+        Box::pin(async { Err(CodeVerification::Invalid.into()) })
     }
 }

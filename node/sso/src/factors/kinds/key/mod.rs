@@ -184,7 +184,7 @@ impl FactorKind for WebauthnFactor {
         });
         let verification = match proof {
             Some(_) => CodeVerification::Valid,
-            None => CodeVerification::Wrong,
+            None => CodeVerification::Invalid,
         };
         factors.count_verification(Factor::SecurityKey.names().label, verification);
         Box::pin(async move {
@@ -213,7 +213,7 @@ impl FactorKind for WebauthnFactor {
         let purpose = purpose(context.seed);
         let party = relying_party(context.config).zip(challenge(context.seed));
         Box::pin(async move {
-            let (party, challenge) = party.ok_or(CodeVerification::Wrong)?;
+            let (party, challenge) = party.ok_or(CodeVerification::Invalid)?;
             let credential =
                 factors.verify_registration(user, (&party, purpose), response.text, &challenge);
             let key = SecurityKey {
@@ -355,7 +355,7 @@ impl MfaManager {
         let is_taken = search.await.unwrap_or(true);
         (!is_taken)
             .then_some(credential)
-            .ok_or(CodeVerification::Wrong.into())
+            .ok_or(CodeVerification::Invalid.into())
     }
 
     /// Resets the failure count and stores the signature counter, by which cloned keys are
