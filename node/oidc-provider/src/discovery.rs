@@ -54,6 +54,8 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
         .flat_map(|(_, claims)| claims.iter().copied());
     let claims = LOGIN_CLAIMS.into_iter().chain(claims);
     let claims = claims.chain(custom_scopes.values().flatten().map(String::as_str));
+    let renderer = context.sso.web.renderer();
+    let languages = renderer.messages.languages();
     let document = DiscoveryDocument {
         issuer: issuer.identifier.clone(),
         authorization_endpoint: url(&OIDC_AUTHORIZE),
@@ -76,7 +78,7 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
             .iter()
             .map(|acr| acr.class.to_owned())
             .collect(),
-        ui_locales: vec!["en".to_owned(), "de".to_owned()],
+        ui_locales: languages.map(|tag| tag.as_str().to_owned()).collect(),
     };
     let mut response = json_response(&context, StatusCode::OK, &document.to_json());
     response

@@ -118,6 +118,8 @@ async fn discovery_document_uses_configured_issuer() {
         ("subject_types_supported", "public"),
         ("scopes_supported", "openid"),
         ("claims_supported", "sub"),
+        ("ui_locales_supported", "en"),
+        ("ui_locales_supported", "fr"),
     ] {
         let all = document[name].as_array().unwrap();
         assert!(all.contains(&json!(value)), "{name}");
