@@ -382,6 +382,10 @@ impl MfaManager {
 
     /// Deletes the MFA documents of a deprovisioned user.
     ///
+    /// *Security*: the [roles from external IdPs](super::upstream_roles) are kept. They grant
+    /// nothing, and only keep the help desk from changing an operator's factors. The IdP may still
+    /// grant them, possibly to a user whose name differs only in case.
+    ///
     /// # Errors
     /// Fails if a write is rejected.
     #[boxed]
