@@ -25,18 +25,14 @@ pub(crate) struct EncodedGrant(String, String);
 
 impl From<GrantId> for EncodedGrant {
     fn from(grant: GrantId) -> Self {
-        let to_hex = |key: TicketKey| format!("{:032x}", u128::from_be_bytes(key.0));
-        Self(to_hex(grant.session), to_hex(grant.key))
+        Self(hex::encode(grant.session.0), hex::encode(grant.key.0))
     }
 }
 
 impl EncodedGrant {
     /// Returns `None` if a key is not valid hexadecimal.
     pub(crate) fn decode(&self) -> Option<GrantId> {
-        let parse_key = |hex: &str| {
-            let number = u128::from_str_radix(hex, 16).ok()?;
-            Some(TicketKey(number.to_be_bytes()))
-        };
+        let parse_key = |digits: &str| hex::FromHex::from_hex(digits).ok().map(TicketKey);
         Some(GrantId {
             session: parse_key(&self.0)?,
             key: parse_key(&self.1)?,

@@ -301,6 +301,5 @@ impl SamlResponder {
 /// Generates a random message id.
 pub(crate) fn generate_id(context: &RequestContext<'_>) -> String {
     let random: [u8; 20] = context.sso.rng.bytes();
-    let hex: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("_{hex}")
+    format!("_{}", hex::encode(random))
 }

@@ -36,8 +36,7 @@ impl CookiePins {
             hasher.update(agent.map_or(&b""[..], |agent| agent.as_bytes()));
         }
         let digest = hasher.finalize();
-        let bytes = digest.as_bytes().iter().take(PIN_BYTES);
-        Some(bytes.map(|byte| format!("{byte:02x}")).collect())
+        Some(hex::encode(&digest.as_bytes()[..PIN_BYTES]))
     }
 }
 

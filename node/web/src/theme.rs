@@ -17,13 +17,12 @@ impl Rgb {
     const WHITE: Self = Self(255, 255, 255);
 
     fn parse(text: &str) -> Option<Self> {
-        let hex = text.strip_prefix('#').filter(|h| h.len() == 6)?;
-        let part = |index: usize| u8::from_str_radix(hex.get(index..index + 2)?, 16).ok();
-        Some(Self(part(0)?, part(2)?, part(4)?))
+        let [red, green, blue]: [u8; 3] = hex::FromHex::from_hex(text.strip_prefix('#')?).ok()?;
+        Some(Self(red, green, blue))
     }
 
     fn css(self) -> String {
-        format!("#{:02x}{:02x}{:02x}", self.0, self.1, self.2)
+        format!("#{}", hex::encode([self.0, self.1, self.2]))
     }
 
     /// Relative luminance as WCAG defines it.

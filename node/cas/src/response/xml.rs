@@ -139,10 +139,8 @@ fn element_name(name: &str) -> Cow<'_, str> {
     if valid && name.is_ascii() {
         return Cow::Borrowed(name);
     }
-    let mut encoded = String::with_capacity(1 + 2 * name.len());
-    encoded.push('_');
-    for byte in name.bytes() {
-        let _ = write!(encoded, "{byte:02x}");
-    }
-    Cow::Owned(encoded)
+    let mut encoded = vec![b'_'; 1 + 2 * name.len()];
+    // The length fits, and the digits are ASCII.
+    let _ = hex::encode_to_slice(name, &mut encoded[1..]);
+    Cow::Owned(String::from_utf8(encoded).unwrap_or_default())
 }

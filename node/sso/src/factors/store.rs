@@ -97,7 +97,7 @@ impl MfaManager {
             to_json.map_err(|error| DocumentChangeError::Rejected(error.to_string()))
         };
         self.require_voters()?;
-        let claim_id = format!("{:032x}", u128::from_be_bytes(self.rng.bytes()));
+        let claim_id = hex::encode(self.rng.bytes::<16>());
         for _ in 0..MAX_WRITE_ATTEMPTS {
             self.documents.read_from_quorum(vec![id.clone()]).await?;
             let (document, stamp) = self.read(&id)?;

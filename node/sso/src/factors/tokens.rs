@@ -25,7 +25,6 @@ use castor_services::factors::Factor;
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 use castor_util::clock;
-use castor_util::formatting::to_hex;
 
 /// The feature that a node advertises if it supports hardware tokens and bypass codes.
 pub(crate) const HARDWARE_TOKENS_FEATURE: &str = "hardware-tokens";
@@ -302,7 +301,7 @@ impl MfaManager {
             )
             .into()));
         }
-        let authenticator_id = to_hex(&self.rng.bytes::<16>());
+        let authenticator_id = hex::encode(self.rng.bytes::<16>());
         let assign = |current: &mut Option<StoredToken>| match current {
             Some(current) if current.authenticator_id == stored.authenticator_id => {
                 user.clone_into(&mut current.user);

@@ -257,8 +257,7 @@ impl RequestContext<'_> {
         if !proof::may_need_cookie(self.headers, false) {
             return None;
         }
-        let random: [u8; 16] = self.sso.rng.bytes();
-        let token = format!("{:032x}", u128::from_be_bytes(random));
+        let token = hex::encode(self.sso.rng.bytes::<16>());
         let cookie = proof::cookie(&token)?;
         Some((format!("{PROOF_PARAMETER}={token}"), cookie))
     }

@@ -20,7 +20,6 @@ use castor_cluster::peer_query::PeerQueries;
 use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, TicketError};
 use castor_util::boxed;
 use castor_util::clock::Rng;
-use castor_util::formatting::to_hex;
 
 /// Applies separately to replicated and to local states.
 const MAX_STATES_PER_USER: usize = 32;
@@ -183,7 +182,7 @@ impl RequestContext<'_> {
                 result => return Ok(result?.as_str().to_owned()),
             }
         }
-        let id = format!("{LOCAL_PREFIX}{}", to_hex(&self.sso.rng.bytes::<16>()));
+        let id = format!("{LOCAL_PREFIX}{}", hex::encode(self.sso.rng.bytes::<16>()));
         pending
             .store_locally(
                 &mut states.lock().await.local,

@@ -37,7 +37,6 @@ use castor_config::Config;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::clock::Rng;
-use castor_util::formatting::to_hex;
 
 /// The boxed future that asynchronous `FactorKind` methods return.
 pub type FactorFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -200,12 +199,12 @@ impl ChallengeSeed {
     /// credentials of a user must share it.
     pub fn new(rng: &Rng, record: &MfaRecord) -> Self {
         let handle = match record.handle.as_str() {
-            "" => to_hex(&rng.bytes::<32>()),
+            "" => hex::encode(rng.bytes::<32>()),
             existing => existing.to_owned(),
         };
         Self {
             secret: TotpSecret::new(&rng.bytes()).base32().to_string().into(),
-            challenge: to_hex(&rng.bytes::<32>()),
+            challenge: hex::encode(rng.bytes::<32>()),
             handle,
             is_passkey: false,
         }

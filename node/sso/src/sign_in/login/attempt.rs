@@ -24,7 +24,6 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::TicketError;
 use castor_services::factors::Factor;
 use castor_user::User;
-use castor_util::formatting::to_hex;
 use castor_web::cookies;
 
 /// Enough time to find a phone.
@@ -312,7 +311,7 @@ impl RequestContext<'_> {
         };
         let existing = cookies::values(self.headers, ATTEMPT_COOKIE).find(is_recent);
         existing.map_or_else(
-            || format!("{now:016x}{}", to_hex(&self.sso.rng.bytes::<16>())),
+            || format!("{now:016x}{}", hex::encode(self.sso.rng.bytes::<16>())),
             str::to_owned,
         )
     }

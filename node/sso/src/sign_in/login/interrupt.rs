@@ -26,7 +26,6 @@ use castor_cluster::tickets::{Session, TicketError};
 use castor_upstream::hook::{Interrupt, InterruptKind, ResumedInterrupt};
 use castor_user::{FactorProof, HookScope, User};
 use castor_util::boxed;
-use castor_util::formatting::to_hex;
 use castor_web::flow::FlowState;
 use castor_web::headers::CspOptions;
 use castor_web::pages::{ErrorPageKind, HookPage, InterruptForm, LoginFailure, Page};
@@ -242,7 +241,7 @@ impl RequestContext<'_> {
         };
         let browser = cookies::values(self.headers, COOKIE)
             .find(is_valid)
-            .map_or_else(|| to_hex(&self.sso.rng.bytes::<16>()), str::to_owned);
+            .map_or_else(|| hex::encode(self.sso.rng.bytes::<16>()), str::to_owned);
         let resumed = ResumedInterrupt {
             kind: page.kind,
             state: page.state.clone(),
@@ -527,7 +526,7 @@ impl RequestContext<'_> {
 }
 
 fn session_key_hex(session: &Session) -> String {
-    to_hex(&session.key().0)
+    hex::encode(session.key().0)
 }
 
 fn with_parameter(url: &str, name: &str, value: &str) -> String {

@@ -21,7 +21,6 @@ use castor_cluster::tickets::Session;
 use castor_services::factors::Factor;
 use castor_user::FactorProof;
 use castor_util::boxed;
-use castor_util::formatting::to_hex;
 use castor_web::client_ip;
 use castor_web::cookies;
 use castor_web::headers::CspOptions;
@@ -292,9 +291,9 @@ impl RequestContext<'_> {
             None
         };
         pending.is_sealed = pending.witness.is_some();
-        pending.challenge = to_hex(&self.sso.rng.bytes::<32>());
+        pending.challenge = hex::encode(self.sso.rng.bytes::<32>());
         if pending.setup.is_some() {
-            pending.handle = to_hex(&self.sso.rng.bytes::<32>());
+            pending.handle = hex::encode(self.sso.rng.bytes::<32>());
         }
         let views = self.factor_views(&pending, record);
         let can_skip = self.can_skip_enrollment(request, &pending);

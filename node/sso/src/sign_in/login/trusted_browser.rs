@@ -8,7 +8,6 @@ use crate::factors::{MfaManager, MfaRecord, TrustedBrowser};
 use crate::sign_in::request::RequestContext;
 use castor_services::factors::Factor;
 use castor_user::UserName;
-use castor_util::formatting::to_hex;
 use castor_web::cookies;
 
 const BROWSER_COOKIE: &str = "__Host-CASBROWSER";
@@ -47,7 +46,7 @@ impl RequestContext<'_> {
         if lifetime_ms == 0 {
             return None;
         }
-        let value = to_hex(&self.sso.rng.bytes::<32>());
+        let value = hex::encode(self.sso.rng.bytes::<32>());
         let user_agent = self.headers.get(http::header::USER_AGENT);
         let user_agent = user_agent
             .and_then(|user_agent| user_agent.to_str().ok())

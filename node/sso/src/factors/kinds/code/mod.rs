@@ -15,7 +15,6 @@ use crate::factors::{CodeVerification, MfaManager};
 use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
 use castor_config::Config;
 use castor_util::clock;
-use castor_util::formatting::to_hex;
 
 /// The TOTP kind of factor.
 #[derive(Debug)]
@@ -275,7 +274,7 @@ impl MfaManager {
     /// Creates an authenticator with a random id.
     pub fn new_totp(&self, name: &str, since: u64, secret: &TotpSecret) -> TotpAuthenticator {
         TotpAuthenticator {
-            id: to_hex(&self.rng.bytes::<16>()),
+            id: hex::encode(self.rng.bytes::<16>()),
             name: sanitize_name(name, "App"),
             since,
             secret: secret.base32().to_string(),

@@ -21,7 +21,6 @@ use castor_outbound::{
     OutboundRequest, PostBody,
 };
 use castor_util::clock;
-use castor_util::formatting::to_hex;
 use castor_web::paths::DUO;
 
 /// The timeouts for the response head and then for the body.
@@ -156,7 +155,7 @@ impl DuoApi<'_> {
 
     /// Returns an unpredictable string of 36 characters.
     pub fn random_token(&self) -> String {
-        to_hex(&self.factors.rng.bytes::<18>())
+        hex::encode(self.factors.rng.bytes::<18>())
     }
 
     async fn post(&self, post: DuoRequest) -> Result<bytes::Bytes, DuoError> {

@@ -7,6 +7,7 @@ use castor_factors::webauthn::{
     Challenge, CredentialUse, RelyingParty, VerifiedCredential, WebauthnAssertion,
     WebauthnCredential, WebauthnUser,
 };
+use hex::FromHex as _;
 use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +22,6 @@ use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
 use castor_services::factors::Factor;
 use castor_user::UserName;
-use castor_util::formatting::to_hex;
 
 pub use party::{check_rp_id, relying_party};
 
@@ -142,7 +142,7 @@ impl FactorKind for WebauthnFactor {
         let handle = std::str::from_utf8(handle).ok()?;
         Some(ChallengeSeed {
             is_passkey: handle.ends_with(PASSKEY_SUFFIX),
-            challenge: to_hex(challenge),
+            challenge: hex::encode(challenge),
             handle: handle.trim_end_matches(PASSKEY_SUFFIX).to_owned(),
             ..ChallengeSeed::default()
         })
@@ -265,10 +265,10 @@ fn challenge(seed: &ChallengeSeed) -> Option<Challenge> {
     Challenge::try_from(decode_hex(&seed.challenge)).ok()
 }
 
+/// Skips invalid pairs of digits, which an imported user handle may have.
 pub(in crate::factors) fn decode_hex(digits: &str) -> Vec<u8> {
     let pairs = digits.as_bytes().chunks_exact(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    pairs.filter_map(byte).collect()
+    pairs.flat_map(<[u8; 1]>::from_hex).flatten().collect()
 }
 
 impl MfaRecord {

@@ -20,7 +20,6 @@ use crate::sign_in::gate;
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
 use castor_cluster::tickets::{Session, SessionLookup, TicketError};
 use castor_user::User;
-use castor_util::formatting::to_hex;
 use castor_web::flow::FlowState;
 use castor_web::language::LocaleTag;
 use castor_web::{cookies, form};
@@ -190,7 +189,7 @@ impl RequestContext<'_> {
             attempt.mfa_requested = !attempt.request.contexts.is_empty();
         }
         attempt.request.force |= self.requires_fresh_login(request, provider);
-        attempt.request.secret = to_hex(&self.sso.rng.bytes::<32>());
+        attempt.request.secret = hex::encode(self.sso.rng.bytes::<32>());
         attempt.request.started_at = self.sso.tickets.date_now();
         attempt.provider = provider.name().to_owned();
         attempt.flow = self.seal_flow(&request.flow).unwrap_or_default();

@@ -18,7 +18,6 @@ use crate::slo::FrontChannelRequest;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_config::upstream::UpstreamLogoutMode;
 use castor_user::User;
-use castor_util::formatting::to_hex;
 use castor_web::cookies::SessionCookie;
 use castor_web::pages::{ErrorPageKind, ProviderSession};
 use castor_web::{headers, prefetch};
@@ -104,7 +103,7 @@ impl RequestContext<'_> {
     }
 
     fn random_id(&self) -> String {
-        to_hex(&self.sso.rng.bytes::<20>())
+        hex::encode(self.sso.rng.bytes::<20>())
     }
 
     async fn build_idp_logout(
