@@ -244,7 +244,7 @@ impl SignedInRequest {
     fn notify_user(&self, notification: MfaEvent, event: &str) {
         let user = &self.session.tgt.principal;
         let context = self.context();
-        context.notify_user((&user.name, &user.attributes), notification, event);
+        context.notify_user(&user.name, &user.attributes, notification, event);
     }
 
     /// Logs that a change could not be stored, and builds the response.

@@ -200,7 +200,7 @@ async fn perform_reset(
     let before = factors.load_record(user);
     let had_none = before.is_ok_and(|record| record.factors().is_empty());
     let (owner, bypass_code, until, requested_by) = match factors
-        .reset(user, &actor.identity, (needs_approval, expected_version))
+        .reset(user, &actor.identity, needs_approval, expected_version)
         .await?
     {
         MfaResetOutcome::Conflict => return Ok(MfaResetResult::Conflict),

@@ -173,7 +173,7 @@ pub(super) async fn move_factors_of_renamed_owner(
         return Ok(unchanged);
     };
     let current_name = UserName::from_stored(current_name);
-    let moved = factors.move_record((&record.user, &current_name), &record.owner, author);
+    let moved = factors.move_record(&record.user, &current_name, &record.owner, author);
     if let Err(error) = moved.await? {
         tracing::warn!(%error, "the second factors of a renamed user are lost");
         return Ok(unchanged);
@@ -434,7 +434,7 @@ pub(super) async fn move_factors(
     }
     // `find_account_id` has confirmed the new name, if its source can be searched.
     let [from, to] = &[from, to].map(|name| UserName::from_stored(name.as_str()));
-    match factors.move_record((from, to), &id, &actor.identity).await {
+    match factors.move_record(from, to, &id, &actor.identity).await {
         Ok(Ok(())) => {
             let resource = format!("from {from} to {to}");
             admin.audit_action(&actor, AuditAction::SecondFactorsMoved, resource);

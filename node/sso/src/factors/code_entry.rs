@@ -25,7 +25,7 @@ impl MfaManager {
         let recovery = record.find_recovery_code(input, &key);
         let is_recovery = recovery.is_some();
         let verification = self
-            .verify_throttled(record, (input, recovery), attempt_id, &deciders)
+            .verify_throttled(record, input, recovery, attempt_id, &deciders)
             .await;
         let code = Factor::Totp.names().label;
         let kind = match verification {
@@ -56,7 +56,8 @@ impl MfaManager {
     async fn verify_throttled(
         &self,
         record: &MfaRecord,
-        (input, recovery): (&str, Option<CodeHash>),
+        input: &str,
+        recovery: Option<CodeHash>,
         attempt_id: &str,
         deciders: &AcceptorSet,
     ) -> CodeVerification {

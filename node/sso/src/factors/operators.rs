@@ -108,7 +108,8 @@ impl MfaManager {
         &self,
         user: &UserName,
         operator: &str,
-        (needs_approval, expected): (bool, Option<&str>),
+        needs_approval: bool,
+        expected: Option<&str>,
     ) -> Result<MfaResetOutcome, DocumentChangeError> {
         let now = self.tickets.date_now();
         let code = RecoveryCode::new(&self.rng.bytes());

@@ -117,22 +117,23 @@ impl MfaManager {
         &self,
         sources: &AuthenticatorChain,
         user: &UserName,
-        account: (&str, &AccountId),
+        source: &str,
+        account_id: &AccountId,
     ) -> RecordOwnership {
         // Any operation that needs an unreadable record fails anyway.
         let Ok(record) = self.load_record(user) else {
             return RecordOwnership::Own;
         };
-        if record.may_have_name_conflict(user) && account.1.id() != Some(&record.owner) {
-            let ownership = resolve_name_conflict(sources, &record, user, account.0).await;
+        if record.may_have_name_conflict(user) && account_id.id() != Some(&record.owner) {
+            let ownership = resolve_name_conflict(sources, &record, user, source).await;
             if ownership != RecordOwnership::Own {
                 return ownership;
             }
         }
-        let id = match account {
-            (_, AccountId::Known(id)) => id,
-            (_, AccountId::NotSupported) => return RecordOwnership::Own,
-            (source, AccountId::Unknown) => {
+        let id = match account_id {
+            AccountId::Known(id) => id,
+            AccountId::NotSupported => return RecordOwnership::Own,
+            AccountId::Unknown => {
                 if record.is_protected() || !self.source_provides_ids(source) {
                     return RecordOwnership::Own;
                 }
@@ -176,7 +177,7 @@ impl MfaManager {
         if record.is_protected() {
             return RecordOwnership::Own;
         }
-        self.follow_rename((&old_name, user), id, has_other_owner)
+        self.follow_rename(&old_name, user, id, has_other_owner)
             .await
     }
 
@@ -184,7 +185,8 @@ impl MfaManager {
     /// have the new name.
     async fn follow_rename(
         &self,
-        (old_name, user): (&UserName, &UserName),
+        old_name: &UserName,
+        user: &UserName,
         id: &str,
         has_other_owner: bool,
     ) -> RecordOwnership {
@@ -197,7 +199,7 @@ impl MfaManager {
                 }
             }
             Ok(old) if old.owner == *id => {
-                match self.move_record((old_name, user), id, SYSTEM_AUTHOR).await {
+                match self.move_record(old_name, user, id, SYSTEM_AUTHOR).await {
                     Ok(Ok(())) => {
                         tracing::info!("second factors were moved to their owner's new user name");
                         RecordOwnership::Own
@@ -292,7 +294,8 @@ impl MfaManager {
     #[boxed]
     pub async fn move_record(
         &self,
-        (from, to): (&UserName, &UserName),
+        from: &UserName,
+        to: &UserName,
         id: &str,
         author: &str,
     ) -> Result<Result<(), MoveFactorsError>, DocumentChangeError> {

@@ -435,7 +435,8 @@ impl MfaManager {
     async fn claim_token_step(
         &self,
         serial: &str,
-        (step, step_seconds): (u64, u32),
+        step: u64,
+        step_seconds: u32,
         drift: i64,
         attempt_id: &str,
         deciders: &AcceptorSet,
@@ -463,7 +464,8 @@ impl MfaManager {
     /// Verifies and consumes the code of a hardware token.
     pub(super) async fn verify_token_code(
         &self,
-        (serial, authenticator_id): (&str, &str),
+        serial: &str,
+        authenticator_id: &str,
         input: &str,
         attempt_id: &str,
         deciders: &AcceptorSet,
@@ -496,9 +498,16 @@ impl MfaManager {
             let TokenVerification::Valid(clock) = token.verify(&stored.clock, input, now) else {
                 return CodeVerification::Invalid;
             };
-            let step = (clock.last_step.unwrap_or(0), token.digits_and_period().1);
-            let claim =
-                self.claim_token_step(serial, step, stored.clock.drift, attempt_id, deciders);
+            let step = clock.last_step.unwrap_or(0);
+            let (_, step_seconds) = token.digits_and_period();
+            let claim = self.claim_token_step(
+                serial,
+                step,
+                step_seconds,
+                stored.clock.drift,
+                attempt_id,
+                deciders,
+            );
             return claim.await;
         }
         let attempt_id = digest(attempt_id);

@@ -16,7 +16,8 @@ impl RequestContext<'_> {
     /// Queues a notification. `event_id` must stay the same when the request is retried.
     pub fn notify_user(
         &self,
-        (user, attributes): (&UserName, &Attributes),
+        user: &UserName,
+        attributes: &Attributes,
         event: MfaEvent,
         event_id: &str,
     ) {
@@ -28,8 +29,10 @@ impl RequestContext<'_> {
     /// Notifies the user if a recovery code was used, or if invalid codes suggest an attack.
     pub(super) fn notify_code_result(
         &self,
-        (record, attributes): (&MfaRecord, &Attributes),
-        (input, verification): (&str, CodeVerification),
+        record: &MfaRecord,
+        attributes: &Attributes,
+        input: &str,
+        verification: CodeVerification,
         event_id: &str,
     ) {
         let Some(factors) = &self.sso.factors else {
@@ -42,7 +45,8 @@ impl RequestContext<'_> {
                 if record.find_recovery_code(input, &key).is_some() {
                     let remaining = record.recovery.len().saturating_sub(1);
                     self.notify_user(
-                        (user, attributes),
+                        user,
+                        attributes,
                         MfaEvent::RecoveryCodeUsed { remaining },
                         event_id,
                     );

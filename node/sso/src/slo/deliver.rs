@@ -175,7 +175,8 @@ impl LogoutJob {
         shared: Arc<SloShared>,
         end: SessionEnd,
         plan: LogoutPlan,
-        (permit, has_browser): (OwnedSemaphorePermit, bool),
+        permit: OwnedSemaphorePermit,
+        has_browser: bool,
     ) -> Self {
         let metrics = &shared.deps.metrics;
         metrics.waiting.inc();
@@ -399,10 +400,13 @@ impl LogoutJob {
             return;
         }
         let mut summary = format!("{}: {delivered} told", self.end.masked);
-        match self.has_browser {
-            _ if front == 0 => {}
-            true => summary.push_str(&format!(", {front} by the browser")),
-            false => summary.push_str(&format!(", {front} not told without a browser")),
+        if front > 0 {
+            let delivery = if self.has_browser {
+                "by the browser"
+            } else {
+                "not told without a browser"
+            };
+            summary.push_str(&format!(", {front} {delivery}"));
         }
         let is_full = self.end.visited.len() >= MAX_VISITED_SERVICES;
         if is_full {

@@ -399,16 +399,18 @@ impl SingleLogout {
         let browser = BrowserLogout {
             front: shared.front_channel_requests(&end, &plan),
             has_undelivered: plan.has_undelivered,
-            confirmation: match plan.can_be_confirmed() && is_list_complete {
-                true if plan.back.is_empty() => LogoutConfirmation::NotNeeded,
-                true => LogoutConfirmation::Pending(receiver),
-                false => LogoutConfirmation::Never,
+            confirmation: if !plan.can_be_confirmed() || !is_list_complete {
+                LogoutConfirmation::Never
+            } else if plan.back.is_empty() {
+                LogoutConfirmation::NotNeeded
+            } else {
+                LogoutConfirmation::Pending(receiver)
             },
         };
         for _ in &plan.front {
             shared.deps.metrics.count("front", "offered");
         }
-        let job = LogoutJob::new(Arc::clone(shared), end, plan, (permit, true));
+        let job = LogoutJob::new(Arc::clone(shared), end, plan, permit, true);
         tokio::spawn(job.with_confirmation(sender).run());
         browser
     }
@@ -449,7 +451,7 @@ impl SingleLogout {
             shared.deps.metrics.count("front", "no_browser");
         }
         let recipients = plan.back.iter().map(|recipient| recipient.key).collect();
-        tokio::spawn(LogoutJob::new(Arc::clone(shared), end, plan, (permit, false)).run());
+        tokio::spawn(LogoutJob::new(Arc::clone(shared), end, plan, permit, false).run());
         recipients
     }
 

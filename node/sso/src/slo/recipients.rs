@@ -83,7 +83,7 @@ impl LogoutPlan {
             let Some(service) = service else { continue };
             if service.saml.is_some() || service.oidc.is_some() {
                 let message = build(&service, usage);
-                plan.add_message((*key, usage), &service, message);
+                plan.add_message(*key, usage, &service, message);
                 continue;
             }
             let user = principal.and_then(|principal| {
@@ -140,7 +140,8 @@ impl LogoutPlan {
     /// Adds a service that uses a protocol other than CAS.
     fn add_message(
         &mut self,
-        (key, usage): (ServiceKey, &ServiceUse),
+        key: ServiceKey,
+        usage: &ServiceUse,
         service: &RegisteredService,
         message: Result<LogoutMessage, NoLogoutMessage>,
     ) {

@@ -158,11 +158,7 @@ async fn without_quorum_records_are_read_only_and_codes_unverified() {
     let factors = node.sso.factors.as_ref().unwrap();
     assert!(
         factors
-            .reset(
-                &UserName::from_stored("casuser"),
-                "professor",
-                (false, None)
-            )
+            .reset(&UserName::from_stored("casuser"), "professor", false, None)
             .await
             .is_err()
     );

@@ -58,7 +58,7 @@ async fn import_does_not_restore_reset_factors() {
     import(node, AdminCaller::Socket, false, &["jane"]).await;
     let factors = node.sso.factors.as_ref().unwrap();
     factors
-        .reset(&UserName::from_stored("jane"), "ada", (false, None))
+        .reset(&UserName::from_stored("jane"), "ada", false, None)
         .await
         .unwrap();
     let (_, response) = import(node, AdminCaller::Socket, false, &["jane"]).await;

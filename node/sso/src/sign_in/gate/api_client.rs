@@ -174,11 +174,7 @@ async fn verify_code(
         context.audit(action, user_name, note);
     }
     let verification = outcome.verification;
-    context.notify_code_result(
-        (&record, &user.attributes),
-        (code, verification),
-        request_id,
-    );
+    context.notify_code_result(&record, &user.attributes, code, verification, request_id);
     let error = match verification {
         CodeVerification::Valid => {
             context.audit(

@@ -233,9 +233,8 @@ impl RequestContext<'_> {
         } = submission;
         match event {
             FormEvent::Proceed => {
-                let confirmation = (consent_digest.as_str(), disable_warn);
                 return self
-                    .accept_confirmation(&request, failure, confirmation)
+                    .accept_confirmation(&request, failure, &consent_digest, disable_warn)
                     .await;
             }
             FormEvent::Decline => return self.decline_consent(&request, failure).await,
@@ -249,8 +248,14 @@ impl RequestContext<'_> {
                     event,
                     FormEvent::ShowPasswordForm | FormEvent::ChangePassword
                 ) {
-                    let cause = (None, Some(NewPasswordFailure::Expired));
-                    return self.render_password_form(&request, username.as_str(), options, cause);
+                    let failure = Some(NewPasswordFailure::Expired);
+                    return self.render_password_form(
+                        &request,
+                        username.as_str(),
+                        options,
+                        None,
+                        failure,
+                    );
                 }
                 let reused = match failure {
                     LoginFailure::Expired => {
@@ -273,10 +278,15 @@ impl RequestContext<'_> {
             FormEvent::Enroll => return self.start_enrollment(&request).await,
             FormEvent::ShowPasswordForm => return self.start_password_change(&request).await,
             FormEvent::ChangePassword => {
-                let credentials = (username.as_str(), password.as_str());
-                let change =
-                    self.accept_password_change(&request, credentials, &new_password, options);
-                return change.await;
+                return self
+                    .accept_password_change(
+                        &request,
+                        username.as_str(),
+                        &password,
+                        &new_password,
+                        options,
+                    )
+                    .await;
             }
         }
         match passkey {
@@ -322,8 +332,8 @@ impl RequestContext<'_> {
                 rejection,
                 can_change: true,
             } => {
-                let cause = (Some(account_state(rejection)), None);
-                self.render_password_form(request, username.as_str(), options, cause)
+                let state = Some(account_state(rejection));
+                self.render_password_form(request, username.as_str(), options, state, None)
             }
             CredentialResult::AccountUnusable { rejection, .. } => {
                 let failure = LoginFailure::Account(account_state(rejection));

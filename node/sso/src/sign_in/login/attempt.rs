@@ -142,12 +142,15 @@ impl PendingMfa {
 
     /// Returns the time that the user has for all pages of this attempt.
     pub(super) fn lifetime_ms(&self, record: &MfaRecord) -> u64 {
-        let lifetime = match record.can_satisfy(&self.factors()) {
-            false if record.enrollment_code.is_some() || !self.accepts(Factor::Duo) => {
-                ENROLLMENT_LIFETIME
-            }
-            _ if self.accepts(Factor::Duo) => DUO_LIFETIME,
-            _ => PROMPT_LIFETIME,
+        let accepts_duo = self.accepts(Factor::Duo);
+        let must_enroll = !record.can_satisfy(&self.factors())
+            && (record.enrollment_code.is_some() || !accepts_duo);
+        let lifetime = if must_enroll {
+            ENROLLMENT_LIFETIME
+        } else if accepts_duo {
+            DUO_LIFETIME
+        } else {
+            PROMPT_LIFETIME
         };
         lifetime.as_secs() * 1000
     }

@@ -117,8 +117,10 @@ impl RequestContext<'_> {
         };
         let (request, duo) = (login.request, &config.factors.duo);
         let Some(user) = login.pending.duo_user_name(duo.user_attribute.as_deref()) else {
-            let cause = (DuoFailure::MissingUserName, "the user has no Duo user name");
-            return self.render_duo_failure(login, cause).await;
+            let detail = "the user has no Duo user name";
+            return self
+                .render_duo_failure(login, DuoFailure::MissingUserName, detail)
+                .await;
         };
         if request.duo_policy().effective_failure_mode(duo) != DuoOutageMode::Unchecked
             && let Err(error) = api.health_check().await
@@ -280,12 +282,17 @@ impl RequestContext<'_> {
             DuoError::Failed(detail) => (DuoFailure::ProtocolError, detail),
             DuoError::Denied(detail) => (DuoFailure::Denied, detail),
         };
-        self.render_duo_failure(login, (failure, detail)).await
+        self.render_duo_failure(login, failure, detail).await
     }
 
     /// Audits the failure, and renders a page on which the user can retry or choose another factor.
-    async fn render_duo_failure(&self, login: DuoLogin<'_>, cause: (DuoFailure, &str)) -> Response {
-        let (request, mut pending, (failure, detail)) = (login.request, login.pending, cause);
+    async fn render_duo_failure(
+        &self,
+        login: DuoLogin<'_>,
+        failure: DuoFailure,
+        detail: &str,
+    ) -> Response {
+        let (request, mut pending) = (login.request, login.pending);
         let reason = refused_factor::audit_reason(FactorFailure::Duo(failure));
         let message = format!("{}: {detail}", Factor::Duo.id());
         let cause = RefusalDetails::new(reason, request.service_address()).with_detail(detail);

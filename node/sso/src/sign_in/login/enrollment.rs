@@ -59,7 +59,8 @@ impl RequestContext<'_> {
         factors: &MfaManager,
         pending: &PendingMfa,
         recovery: &[String],
-        (factor, enroll): (Factor, EnrollFn),
+        factor: Factor,
+        enroll: EnrollFn,
     ) -> CodeVerification {
         let user_name = &pending.user.name;
         let codes: Vec<RecoveryCode> = recovery
@@ -93,8 +94,12 @@ impl RequestContext<'_> {
                     Some(user_name.as_str()),
                     message,
                 );
-                let recipient = (user_name, &*pending.user.attributes);
-                self.notify_user(recipient, MfaEvent::Added(factor), &self.client.request_id);
+                self.notify_user(
+                    user_name,
+                    &pending.user.attributes,
+                    MfaEvent::Added(factor),
+                    &self.client.request_id,
+                );
                 CodeVerification::Valid
             }
             Ok(false) => CodeVerification::Invalid,

@@ -108,10 +108,15 @@ impl RequestContext<'_> {
         {
             return self.render_denial(request, &denial);
         }
-        let result = self.verify_factor((&factors, &record), &pending, factor, &form);
+        let result = self.verify_factor(&factors, &record, &pending, factor, &form);
         let result = result.await;
-        let entered = (form.text.as_str(), result);
-        self.notify_code_result((&record, &pending.user.attributes), entered, &form.attempt);
+        self.notify_code_result(
+            &record,
+            &pending.user.attributes,
+            &form.text,
+            result,
+            &form.attempt,
+        );
         match result {
             CodeVerification::Valid | CodeVerification::BypassCode { .. } => {
                 let bypass_expiry = result.bypass_code_expiry();
@@ -135,7 +140,7 @@ impl RequestContext<'_> {
             }
             _ => {}
         }
-        self.reject_factor(request, pending, (&factors, &record), (&form, result))
+        self.reject_factor(request, pending, &factors, &record, &form, result)
             .await
     }
 
@@ -144,8 +149,10 @@ impl RequestContext<'_> {
         &self,
         request: &LoginRequest,
         mut pending: PendingMfa,
-        (factors, record): (&MfaManager, &MfaRecord),
-        (form, result): (&MfaForm, CodeVerification),
+        factors: &MfaManager,
+        record: &MfaRecord,
+        form: &MfaForm,
+        result: CodeVerification,
     ) -> Response {
         let submitted = SubmittedFactor {
             text: &form.text,
@@ -237,7 +244,8 @@ impl RequestContext<'_> {
 
     async fn verify_factor(
         &self,
-        (factors, record): (&MfaManager, &MfaRecord),
+        factors: &MfaManager,
+        record: &MfaRecord,
         pending: &PendingMfa,
         factor: Factor,
         form: &MfaForm,
@@ -266,7 +274,7 @@ impl RequestContext<'_> {
         if let Some((_, recovery)) = &pending.setup {
             return match kind.verify_enrollment(factors, &context, response).await {
                 Ok(enroll) => {
-                    self.enroll_first_factor(factors, pending, recovery, (factor, enroll))
+                    self.enroll_first_factor(factors, pending, recovery, factor, enroll)
                         .await
                 }
                 Err(EnrollmentError::Rejected(failure)) => failure,

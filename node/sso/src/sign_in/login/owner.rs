@@ -29,9 +29,8 @@ impl RequestContext<'_> {
             return RecordOwnership::Own;
         };
         let account_id = self.identify(user).await;
-        let account = (handler, &account_id);
         factors
-            .check_ownership(&self.sso.authn, &user.name, account)
+            .check_ownership(&self.sso.authn, &user.name, handler, &account_id)
             .await
     }
 

@@ -36,7 +36,8 @@ impl RequestContext<'_> {
         request: &LoginRequest,
         username: &str,
         options: LoginOptions,
-        (state, failure): (Option<AccountProblem>, Option<NewPasswordFailure>),
+        state: Option<AccountProblem>,
+        failure: Option<NewPasswordFailure>,
     ) -> Response {
         let Some(execution) = self.seal_flow(&request.flow) else {
             return self.error(ErrorPageKind::BadRequest);
@@ -77,7 +78,7 @@ impl RequestContext<'_> {
                     warn: cookies::has_warn_cookie(self.headers),
                 };
                 let username = &session.tgt.principal.name;
-                self.render_password_form(request, username.as_str(), options, (None, None))
+                self.render_password_form(request, username.as_str(), options, None, None)
             }
             None => self.render_login_form(request, None, ""),
         }
@@ -87,12 +88,13 @@ impl RequestContext<'_> {
     pub(super) async fn accept_password_change(
         &self,
         request: &LoginRequest,
-        (username, old): (&str, &str),
+        username: &str,
+        old: &str,
         form: &NewPasswordForm,
         options: LoginOptions,
     ) -> Response {
         let retry =
-            |error| self.render_password_form(request, username, options, (None, Some(error)));
+            |error| self.render_password_form(request, username, options, None, Some(error));
         if form.new != form.confirmation {
             return retry(NewPasswordFailure::Mismatch);
         }

@@ -56,7 +56,7 @@ impl RequestContext<'_> {
         consent: ConsentResponse,
     ) -> Response {
         match self.required_prompt(target, session, consent).await {
-            Some(prompt) => self.render_prompt(request, target, session, (prompt, consent)),
+            Some(prompt) => self.render_prompt(request, target, session, prompt, consent),
             None => self.grant_from_session(request, target, session).await,
         }
     }
@@ -128,7 +128,8 @@ impl RequestContext<'_> {
         request: &LoginRequest,
         target: &LoginTarget,
         session: &Session,
-        (prompt, consent): (ConfirmationPrompt, ConsentResponse),
+        prompt: ConfirmationPrompt,
+        consent: ConsentResponse,
     ) -> Response {
         if request.gateway {
             let reason = match prompt {
@@ -193,7 +194,8 @@ impl RequestContext<'_> {
         &self,
         request: &LoginRequest,
         failure: Option<LoginFailure>,
-        (digest, disable_warn): (&str, bool),
+        digest: &str,
+        disable_warn: bool,
     ) -> Response {
         let digest = u64::from_str_radix(digest, 16).ok();
         let consent = failure.map_or(ConsentResponse::Given(digest), |failure| {
@@ -232,10 +234,7 @@ impl RequestContext<'_> {
                 set_cookie(&mut response, self.clear_new_login_cookie());
                 response
             }
-            _ => {
-                self.accept_confirmation(request, failure, ("", false))
-                    .await
-            }
+            _ => self.accept_confirmation(request, failure, "", false).await,
         }
     }
 

@@ -294,7 +294,7 @@ impl MfaManager {
         for authenticator in authenticators {
             if let Some(serial) = authenticator.token_serial() {
                 match self
-                    .verify_token_code((serial, &authenticator.id), input, attempt_id, deciders)
+                    .verify_token_code(serial, &authenticator.id, input, attempt_id, deciders)
                     .await
                 {
                     CodeVerification::Invalid => continue,

@@ -215,7 +215,7 @@ impl FactorKind for WebauthnFactor {
         Box::pin(async move {
             let (party, challenge) = party.ok_or(CodeVerification::Invalid)?;
             let credential =
-                factors.verify_registration(user, (&party, purpose), response.text, &challenge);
+                factors.verify_registration(user, &party, purpose, response.text, &challenge);
             let key = SecurityKey {
                 name: sanitize_name(
                     response.name,
@@ -340,7 +340,8 @@ impl MfaManager {
     async fn verify_registration(
         &self,
         user: &UserName,
-        (party, purpose): (&RelyingParty, CredentialUse),
+        party: &RelyingParty,
+        purpose: CredentialUse,
         response: &str,
         challenge: &Challenge,
     ) -> Result<WebauthnCredential, EnrollmentError> {

@@ -217,7 +217,7 @@ impl RequestContext<'_> {
                 response
             }
             Err(failure) => {
-                self.render_upstream_failure(provider, (request, &attempt), failure, None)
+                self.render_upstream_failure(provider, request, &attempt, failure, None)
             }
         }
     }

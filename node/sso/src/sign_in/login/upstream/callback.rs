@@ -89,14 +89,14 @@ impl RequestContext<'_> {
             {
                 Ok(claims) => {
                     return context
-                        .complete_upstream_login(provider, (&request, attempt), claims)
+                        .complete_upstream_login(provider, &request, attempt, claims)
                         .await;
                 }
                 Err(failure) => failure,
             }
         };
         context
-            .retry_or_fail(provider, (&request, attempt), failure)
+            .retry_or_fail(provider, &request, attempt, failure)
             .await
     }
 
@@ -128,14 +128,15 @@ impl RequestContext<'_> {
         attempt.request.entity = entity;
         let failure =
             UpstreamErrorKind::StateLost.with_detail("the response matches no pending login");
-        self.retry_or_fail(provider, (&request, attempt), failure)
+        self.retry_or_fail(provider, &request, attempt, failure)
             .await
     }
 
     async fn retry_or_fail(
         &self,
         provider: &UpstreamProvider,
-        (request, mut attempt): (&LoginRequest, UpstreamAttempt),
+        request: &LoginRequest,
+        mut attempt: UpstreamAttempt,
         failure: UpstreamError,
     ) -> Response {
         match failure.kind {
@@ -147,7 +148,7 @@ impl RequestContext<'_> {
             UpstreamErrorKind::ContextUnsupported if !attempt.request.contexts.is_empty() => {
                 attempt.request.contexts.clear()
             }
-            _ => return self.render_upstream_failure(provider, (request, &attempt), failure, None),
+            _ => return self.render_upstream_failure(provider, request, &attempt, failure, None),
         }
         let (name, why) = (provider.name(), &failure.detail);
         tracing::info!(
@@ -161,7 +162,8 @@ impl RequestContext<'_> {
     async fn complete_upstream_login(
         &self,
         provider: &UpstreamProvider,
-        (request, mut attempt): (&LoginRequest, UpstreamAttempt),
+        request: &LoginRequest,
+        mut attempt: UpstreamAttempt,
         claims: UpstreamClaims,
     ) -> Response {
         let config = self.sso.config.load_full();
@@ -174,7 +176,8 @@ impl RequestContext<'_> {
             Err(failure) => {
                 return self.render_upstream_failure(
                     provider,
-                    (request, &attempt),
+                    request,
+                    &attempt,
                     failure,
                     claims.support_contact,
                 );
@@ -192,9 +195,9 @@ impl RequestContext<'_> {
         let factor = user.factor.clone();
         let auth = self.login_from_claims(provider, &attempt, &claims, user);
         let follow_up =
-            self.required_follow_up(provider, (request, &attempt), &auth, (age, had_factor));
+            self.required_follow_up(provider, request, &attempt, &auth, age, had_factor);
         if let Some(response) = self
-            .send_follow_up(provider, (request, &attempt), follow_up)
+            .send_follow_up(provider, request, &attempt, follow_up)
             .await
         {
             return response;
@@ -230,7 +233,8 @@ impl RequestContext<'_> {
     async fn send_follow_up(
         &self,
         provider: &UpstreamProvider,
-        (request, attempt): (&LoginRequest, &UpstreamAttempt),
+        request: &LoginRequest,
+        attempt: &UpstreamAttempt,
         follow_up: FollowUpRequest,
     ) -> Option<Response> {
         let mut next = attempt.clone();
@@ -244,12 +248,9 @@ impl RequestContext<'_> {
                 let detail = "enrolling a first second factor needs a fresh login, which this IdP cannot \
                      prove; give the user a bypass code, or see counts_as_fresh";
                 let failure = UpstreamErrorKind::NotFresh.with_detail(detail);
-                return Some(self.render_upstream_failure(
-                    provider,
-                    (request, attempt),
-                    failure,
-                    None,
-                ));
+                return Some(
+                    self.render_upstream_failure(provider, request, attempt, failure, None),
+                );
             }
         }
         Some(self.redirect_to_idp(provider, request, next).await)
@@ -279,8 +280,8 @@ impl RequestContext<'_> {
         let attempt = UpstreamAttempt::with_request(authn_request, auth.idp_requests.factor);
         let now = self.sso.tickets.date_now();
         let age = login.authenticated_at.map(|date| now.saturating_sub(date));
-        let follow_up = self.required_follow_up(&provider, (request, &attempt), auth, (age, false));
-        self.send_follow_up(&provider, (request, &attempt), follow_up)
+        let follow_up = self.required_follow_up(&provider, request, &attempt, auth, age, false);
+        self.send_follow_up(&provider, request, &attempt, follow_up)
             .await
     }
 
@@ -369,9 +370,11 @@ impl RequestContext<'_> {
     fn required_follow_up(
         &self,
         provider: &UpstreamProvider,
-        (request, attempt): (&LoginRequest, &UpstreamAttempt),
+        request: &LoginRequest,
+        attempt: &UpstreamAttempt,
         auth: &AuthenticatedLogin,
-        (age, had_factor): (Option<u64>, bool),
+        age: Option<u64>,
+        had_factor: bool,
     ) -> FollowUpRequest {
         let mut user = auth.principal.clone();
         self.mark_exemption(&mut user);

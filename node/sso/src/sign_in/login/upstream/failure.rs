@@ -45,7 +45,8 @@ impl RequestContext<'_> {
     pub(super) fn render_upstream_failure(
         &self,
         provider: &UpstreamProvider,
-        (request, attempt): (&LoginRequest, &UpstreamAttempt),
+        request: &LoginRequest,
+        attempt: &UpstreamAttempt,
         failure: UpstreamError,
         contact: Option<String>,
     ) -> Response {
