@@ -179,7 +179,7 @@ impl SamlIdp {
         // With ECP the client chooses the IdP, so the SP cannot know the destination.
         let needs_destination = must_be_signed && !received.is_ecp;
         let result = check_header(context, &request.header, needs_destination, skew);
-        result.map_err(|message| malformed(&message))?;
+        result.map_err(|error| malformed(&error))?;
         Ok(VerifiedRequest {
             request,
             version_error,
@@ -342,6 +342,19 @@ pub(crate) fn audit_malformed(context: &RequestContext<'_>, message: &str, sende
     );
 }
 
+/// An invalid destination or issue time of a message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HeaderError {
+    #[error("the message is for another URL; correct its Destination")]
+    WrongDestination,
+    #[error("a signed message must have a Destination; add one")]
+    MissingDestination,
+    #[error("the message has expired; open the application again, or correct its clock")]
+    Expired,
+    #[error("the message is dated in the future; correct the application's clock")]
+    IssuedInFuture,
+}
+
 /// Checks a message's destination and age. A message that must be signed must also have a
 /// destination.
 pub(crate) fn check_header(
@@ -349,25 +362,25 @@ pub(crate) fn check_header(
     header: &MessageHeader,
     must_be_signed: bool,
     skew: SignedDuration,
-) -> Result<(), &'static str> {
+) -> Result<(), HeaderError> {
     let config = context.sso.config.load();
     let issuer = SamlIssuer::from_config(&config);
     match (&header.destination, issuer) {
         (Some(destination), Some(issuer)) if !issuer.matches_destination(destination) => {
-            return Err("the message is for another URL; correct its Destination");
+            return Err(HeaderError::WrongDestination);
         }
         (None, _) if must_be_signed => {
-            return Err("a signed message must have a Destination; add one");
+            return Err(HeaderError::MissingDestination);
         }
         _ => {}
     }
     let (now, issued_at): (Timestamp, Timestamp) = (context.date(), header.issue_instant);
     let age = now.duration_since(issued_at);
     if age > MAX_REQUEST_AGE + skew {
-        return Err("the message has expired; open the application again, or correct its clock");
+        return Err(HeaderError::Expired);
     }
     if age < -skew {
-        return Err("the message is dated in the future; correct the application's clock");
+        return Err(HeaderError::IssuedInFuture);
     }
     Ok(())
 }

@@ -240,7 +240,7 @@ impl SamlIdp {
             }
         };
         check_header(context, &request.header, is_signed, skew)
-            .map_err(|message| malformed(&message))?;
+            .map_err(|error| malformed(&error))?;
         if request
             .not_on_or_after
             .is_some_and(|expiry| expiry <= context.date() - skew)

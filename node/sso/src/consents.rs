@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_documents::{DocumentId, DocumentVersion};
+use castor_proto::error::SealedValueError;
 use miniz_oxide::deflate::compress_to_vec;
-use miniz_oxide::inflate::decompress_to_vec_with_limit;
+use miniz_oxide::inflate::{DecompressError, decompress_to_vec_with_limit};
 use serde::{Deserialize, Serialize};
 
 use castor_cluster::documents::{
@@ -40,6 +41,19 @@ const MAX_REVOCATIONS: usize = 32;
 /// Recorded as the author of every change, so that the user name appears only in the sealed
 /// content.
 const SYSTEM_AUTHOR: &str = "castor";
+
+/// An error from reading a consent record.
+#[derive(Debug, thiserror::Error)]
+pub enum ConsentReadError {
+    #[error(transparent)]
+    Decrypt(#[from] SealedValueError),
+    #[error(transparent)]
+    Base64(#[from] base64::DecodeError),
+    #[error("{0}")]
+    Decompress(DecompressError),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
 
 /// The scopes and attributes that are about to be released to a service.
 #[derive(Clone, Debug)]
@@ -134,12 +148,11 @@ impl ConsentRecord {
     ///
     /// # Errors
     /// Fails if the content is malformed or too large.
-    pub fn decode(content: &str) -> Result<Self, String> {
-        let bytes = URL_SAFE_NO_PAD.decode(content);
-        let bytes = bytes.map_err(|error| error.to_string())?;
-        let json = decompress_to_vec_with_limit(&bytes, MAX_RECORD_BYTES);
-        let json = json.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&json).map_err(|error| error.to_string())
+    pub fn decode(content: &str) -> Result<Self, ConsentReadError> {
+        let bytes = URL_SAFE_NO_PAD.decode(content)?;
+        let json = decompress_to_vec_with_limit(&bytes, MAX_RECORD_BYTES)
+            .map_err(ConsentReadError::Decompress)?;
+        Ok(serde_json::from_slice(&json)?)
     }
 
     /// Encodes the record, dropping the oldest consents until it fits. Returns `None` if there is
@@ -265,11 +278,8 @@ impl ConsentStore {
         latest.filter(|version| version.content().is_some())
     }
 
-    fn decrypt(&self, version: &DocumentVersion) -> Result<ConsentRecord, String> {
-        let content = self
-            .0
-            .plaintext(version)
-            .map_err(|error| error.to_string())?;
+    fn decrypt(&self, version: &DocumentVersion) -> Result<ConsentRecord, ConsentReadError> {
+        let content = self.0.plaintext(version)?;
         ConsentRecord::decode(&content.unwrap_or_default())
     }
 
@@ -386,7 +396,7 @@ impl ConsentStore {
             let previous = latest.as_ref().map(|version| self.decrypt(version));
             let previous = previous
                 .transpose()
-                .map_err(DocumentChangeError::Rejected)?;
+                .map_err(|error| DocumentChangeError::Rejected(error.to_string()))?;
             let mut record = previous
                 .filter(|record| record.belongs_to(account))
                 .unwrap_or_else(|| ConsentRecord {

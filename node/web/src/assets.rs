@@ -11,7 +11,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::theme::ColorPalette;
-use super::{WebError, read_bounded};
+use super::{FileError, WebError, read_bounded};
 
 /// The maximum size of one asset.
 pub const MAX_ASSET_BYTES: u64 = 1024 * 1024;
@@ -76,7 +76,9 @@ impl Assets {
             ("logo.svg", recolor(LOGO)),
             ("favicon.svg", recolor(FAVICON)),
         ] {
-            assets.insert(name, content.into())?;
+            assets
+                .insert(name, content.into())
+                .map_err(WebError::BuiltInAsset)?;
         }
         if let Some(folder) = folder {
             assets.load_folder(folder)?;
@@ -85,34 +87,29 @@ impl Assets {
     }
 
     fn load_folder(&mut self, folder: &Path) -> Result<(), WebError> {
-        let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
         let entries =
-            std::fs::read_dir(folder).map_err(|e| fail(format!("cannot read the folder: {e}")))?;
+            std::fs::read_dir(folder).map_err(|e| FileError::UnreadableFolder(e).at(folder))?;
         let mut count = 0;
         for entry in entries {
-            let entry = entry.map_err(|e| fail(format!("cannot read the folder: {e}")))?;
+            let entry = entry.map_err(|e| FileError::UnreadableFolder(e).at(folder))?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with('.') || !entry.path().is_file() {
                 continue;
             }
             count += 1;
             if count > MAX_ASSETS {
-                return Err(fail(format!("more than {MAX_ASSETS} files")));
+                return Err(FileError::TooManyAssets(MAX_ASSETS).at(folder));
             }
             let content = read_bounded(&entry.path(), MAX_ASSET_BYTES)?;
             self.insert(&name, content.into())
-                .map_err(|WebError(detail)| fail(detail))?;
+                .map_err(|error| error.at(folder))?;
         }
         Ok(())
     }
 
-    fn insert(&mut self, name: &str, content: Bytes) -> Result<(), WebError> {
-        let media_type = media_type(name).ok_or_else(|| {
-            WebError(format!(
-                "{name}: an asset is a .css, .js, .svg, .png, .jpg, .webp, .ico or .woff2 file \
-                 whose name has letters, digits, dots, dashes and underscores"
-            ))
-        })?;
+    fn insert(&mut self, name: &str, content: Bytes) -> Result<(), FileError> {
+        let media_type =
+            media_type(name).ok_or_else(|| FileError::InvalidAssetName(name.to_owned()))?;
         let digest = blake3::hash(&content).to_hex()[..16].to_owned();
         let asset = Asset {
             content,
@@ -126,7 +123,8 @@ impl Assets {
     /// Adds a generated asset, unless the folder has one of this name. Returns its URL.
     pub(crate) fn add_default(&mut self, name: &str, content: String) -> Result<String, WebError> {
         if !self.by_name.contains_key(name) {
-            self.insert(name, content.into())?;
+            self.insert(name, content.into())
+                .map_err(WebError::BuiltInAsset)?;
         }
         Ok(self.url(name).unwrap_or_default())
     }

@@ -35,10 +35,9 @@ impl Brand {
     ) -> Result<Self, WebError> {
         let section = name.map_or_else(|| "web".to_owned(), |name| format!("web.themes.{name}"));
         let url = |key: &str, file: &str| {
-            assets.url(file).ok_or_else(|| {
-                WebError(format!(
-                    "{section}.{key}: there is no asset {file}; put it into web.asset_folder"
-                ))
+            assets.url(file).ok_or_else(|| WebError::MissingAsset {
+                setting: format!("{section}.{key}"),
+                file: file.to_owned(),
             })
         };
         let logo = overrides.logo.as_deref().or(web.logo.as_deref());
@@ -110,7 +109,7 @@ mod tests {
             ..ConfigSources::default()
         };
         let web = load(&sources).unwrap().config.web;
-        PageRenderer::build(&web, "/cas").map_err(|error| error.0)
+        PageRenderer::build(&web, "/cas").map_err(|error| error.to_string())
     }
 
     /// Returns the login page and the style sheet of its theme.

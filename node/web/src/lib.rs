@@ -21,6 +21,7 @@ pub mod assets;
 pub mod brand;
 pub mod client_ip;
 pub mod cookies;
+mod error;
 pub mod flow;
 pub mod form;
 pub mod headers;
@@ -53,10 +54,7 @@ use messages::Messages;
 use templates::Templates;
 use theme::ColorPalette;
 
-/// An unusable template, message file or asset. The message names the file.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct WebError(pub String);
+pub use error::{FileError, WebError};
 
 /// An immutable set of templates, messages and assets from which pages are rendered.
 #[derive(Debug)]
@@ -93,10 +91,7 @@ impl PageRenderer {
         let language = &config.default_language.0;
         let Some(default) = LocaleTag::parse(language).filter(|tag| messages.set_default(tag))
         else {
-            return Err(WebError(format!(
-                "web.default_language: there are no messages in {language}; put messages.{language}.toml \
-                 into web.template_folder"
-            )));
+            return Err(WebError::MissingLanguage(language.to_string()));
         };
         // Without texts in this language, the account page stays English.
         account_messages.set_default(&default);
@@ -173,7 +168,7 @@ impl Web {
         let next = live.validate_change_in_batch(changes, key, value)?;
         if key.starts_with("web.") {
             let renderer = PageRenderer::build(&next.web, &self.renderer.load().prefix);
-            renderer.map_err(|error| ClusterSettingError::Invalid(error.0))?;
+            renderer.map_err(|error| ClusterSettingError::Invalid(error.to_string()))?;
         }
         Ok(())
     }
@@ -191,10 +186,9 @@ impl Web {
 
 /// Reads a whole file, if it is not too large.
 fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, WebError> {
-    let fail = |detail: String| WebError(format!("{}: {detail}", path.display()));
-    let bytes = files::read_up_to(path, max).map_err(|e| fail(format!("cannot read it: {e}")))?;
+    let bytes = files::read_up_to(path, max).map_err(|e| FileError::Unreadable(e).at(path))?;
     if bytes.len() as u64 > max {
-        return Err(fail(format!("is larger than {max} bytes")));
+        return Err(FileError::TooLarge(max).at(path));
     }
     Ok(bytes)
 }

@@ -16,7 +16,7 @@ use minijinja::Value;
 use minijinja::value::Serde;
 
 use super::language::{LanguagePreferences, LocaleTag};
-use super::{WebError, read_bounded};
+use super::{FileError, WebError, read_bounded};
 
 /// The messages that the account page shares with the console, in English and German.
 pub const SITE: [&str; 2] = [
@@ -139,16 +139,16 @@ impl Messages {
                 .filter(|first| first.as_str() != name)
                 .and_then(|_| LocaleTag::parse(name))
         });
-        let defaults = parse(catalog.english).map_err(built_in_error)?;
+        let defaults = parse(catalog.english).map_err(WebError::BuiltInMessages)?;
         let mut english = defaults.clone();
         let mut custom_english = MessageTable::new();
         let mut languages: BTreeMap<LocaleTag, MessageTable> = BTreeMap::new();
         let originals = [("en", catalog.english), ("de", catalog.german)];
         for (name, texts) in originals.into_iter().chain(catalog.translations) {
             let Some(tag) = LocaleTag::parse(name) else {
-                return Err(built_in_error(format!("{name} is not a language")));
+                return Err(WebError::BuiltInLanguage(name));
             };
-            let mut texts = overlay(&english, parse(texts).map_err(built_in_error)?);
+            let mut texts = overlay(&english, parse(texts).map_err(WebError::BuiltInMessages)?);
             if name != "de" {
                 texts = overlay(&texts, custom_english.clone());
             }
@@ -181,8 +181,8 @@ impl Messages {
     /// # Errors
     /// Fails if a source cannot be parsed.
     pub fn built_in(english: &str, german: &str) -> Result<Self, WebError> {
-        let english = parse(english).map_err(built_in_error)?;
-        let german = overlay(&english, parse(german).map_err(built_in_error)?);
+        let english = parse(english).map_err(WebError::BuiltInMessages)?;
+        let german = overlay(&english, parse(german).map_err(WebError::BuiltInMessages)?);
         let languages = [("en", english.clone()), ("de", german)];
         let languages = languages.into_iter();
         let languages = languages.filter_map(|(tag, texts)| Some((LocaleTag::parse(tag)?, texts)));
@@ -252,45 +252,42 @@ fn language_defaults(tag: &LocaleTag) -> MessageTable {
     MessageTable::from([pair("lang", tag.as_str())])
 }
 
-fn built_in_error(detail: String) -> WebError {
-    WebError(format!("built-in messages: {detail}"))
-}
-
-fn parse(text: &str) -> Result<MessageTable, String> {
+fn parse(text: &str) -> Result<MessageTable, FileError> {
     toml::from_str(text).map_err(|e| {
         let before = e.span().and_then(|s| text.get(..s.start)).unwrap_or("");
-        format!("line {}: {}", before.matches('\n').count() + 1, e.message())
+        FileError::MessageSyntax {
+            line: before.matches('\n').count() + 1,
+            message: e.message().to_owned(),
+        }
     })
 }
 
 /// Reads a message file. Only keys that occur in `defaults` are valid.
 fn read_file(path: &Path, defaults: &MessageTable) -> Result<MessageTable, WebError> {
-    let fail = |detail: String| WebError(format!("{}: {detail}", path.display()));
     let text = String::from_utf8(read_bounded(path, MAX_FILE_BYTES)?)
-        .map_err(|_| fail("is not UTF-8 text".into()))?;
-    let texts = parse(&text).map_err(fail)?;
+        .map_err(|_| FileError::MessagesNotUtf8.at(path))?;
+    let texts = parse(&text).map_err(|error| error.at(path))?;
     if let Some(key) = texts.keys().find(|key| !defaults.contains_key(*key)) {
-        return Err(fail(format!("no page has a message named {key}")));
+        return Err(FileError::UnknownMessage(key.clone()).at(path));
     }
     if texts
         .get("lang")
         .is_some_and(|tag| LocaleTag::parse(tag).is_none())
     {
-        return Err(fail("lang is not a language tag such as \"en\"".into()));
+        return Err(FileError::InvalidLang.at(path));
     }
     if texts
         .get("dir")
         .is_some_and(|dir| dir != "ltr" && dir != "rtl")
     {
-        return Err(fail("dir must be \"ltr\" or \"rtl\"".into()));
+        return Err(FileError::InvalidDir.at(path));
     }
     Ok(texts)
 }
 
 /// Finds the files in `folder` that are named `CATALOG.LANGUAGE.toml`.
 fn find_files(folder: &Path, catalog: &str) -> Result<BTreeMap<LocaleTag, PathBuf>, WebError> {
-    let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
-    let unreadable = |e: std::io::Error| fail(format!("cannot read the folder: {e}"));
+    let unreadable = |e: std::io::Error| FileError::UnreadableFolder(e).at(folder);
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
@@ -299,13 +296,15 @@ fn find_files(folder: &Path, catalog: &str) -> Result<BTreeMap<LocaleTag, PathBu
         let Some(language) = language.and_then(|rest| rest.strip_suffix(".toml")) else {
             continue;
         };
-        let tag = LocaleTag::parse(language)
-            .ok_or_else(|| fail(format!("{name}: {language} is not a language tag")))?;
+        let tag = LocaleTag::parse(language).ok_or_else(|| {
+            let (name, language) = (name.clone(), language.to_owned());
+            FileError::InvalidLanguageInName { name, language }.at(folder)
+        })?;
         if files.insert(tag, entry.path()).is_some() {
-            return Err(fail(format!("{name}: two files for one language")));
+            return Err(FileError::DuplicateLanguage(name).at(folder));
         }
         if files.len() > MAX_LANGUAGES {
-            return Err(fail(format!("more than {MAX_LANGUAGES} languages")));
+            return Err(FileError::TooManyLanguages(MAX_LANGUAGES).at(folder));
         }
     }
     Ok(files)

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use minijinja::{AutoEscape, Environment, UndefinedBehavior, Value};
 
-use super::{WebError, read_bounded};
+use super::{FileError, WebError, read_bounded};
 
 const MAX_TEMPLATE_BYTES: u64 = 256 * 1024;
 const MAX_TEMPLATES: usize = 64;
@@ -102,13 +102,7 @@ impl Templates {
                 }
                 active
                     .add_template_owned(name.clone(), source)
-                    .map_err(|e| {
-                        WebError(format!(
-                            "{}: {}",
-                            folder.join(name).display(),
-                            format_error(&e)
-                        ))
-                    })?;
+                    .map_err(|e| FileError::TemplateSyntax(e).at(&folder.join(name)))?;
             }
         }
         Ok(Self {
@@ -129,7 +123,7 @@ impl Templates {
         self.try_render(name, context).unwrap_or_else(|error| {
             // Log reference: files/template | A custom template failed to render, and users got the built-in page | Correct the
             // [template](../operating/pages.md)
-            tracing::error!(template = name, error = %error.0, "a replaced template failed");
+            tracing::error!(template = name, %error, "a replaced template failed");
             let built_in = self.built_in.get_template(name);
             built_in
                 .and_then(|template| template.render(context.clone()))
@@ -148,7 +142,7 @@ impl Templates {
         self.active
             .get_template(name)
             .and_then(|template| template.render(context.clone()))
-            .map_err(|e| WebError(format_error(&e)))
+            .map_err(WebError::Render)
     }
 }
 
@@ -177,7 +171,7 @@ pub fn environment(
     for (name, source) in built_in {
         environment
             .add_template(name, source)
-            .map_err(|e| WebError(format!("built-in template {}", format_error(&e))))?;
+            .map_err(WebError::BuiltInTemplate)?;
     }
     Ok(environment)
 }
@@ -205,21 +199,20 @@ pub fn escape_html(text: &str) -> String {
 }
 
 fn read_folder(folder: &Path) -> Result<Vec<(String, String)>, WebError> {
-    let fail = |detail: String| WebError(format!("{}: {detail}", folder.display()));
     let entries =
-        std::fs::read_dir(folder).map_err(|e| fail(format!("cannot read the folder: {e}")))?;
+        std::fs::read_dir(folder).map_err(|e| FileError::UnreadableFolder(e).at(folder))?;
     let mut templates = Vec::new();
     for entry in entries {
-        let entry = entry.map_err(|e| fail(format!("cannot read the folder: {e}")))?;
+        let entry = entry.map_err(|e| FileError::UnreadableFolder(e).at(folder))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if !(name.ends_with(".html") || name == MAIL) || name.starts_with('.') {
             continue;
         }
         if templates.len() >= MAX_TEMPLATES {
-            return Err(fail(format!("more than {MAX_TEMPLATES} templates")));
+            return Err(FileError::TooManyTemplates(MAX_TEMPLATES).at(folder));
         }
         let source = String::from_utf8(read_bounded(&entry.path(), MAX_TEMPLATE_BYTES)?)
-            .map_err(|_| fail(format!("{name} is not UTF-8 text")))?;
+            .map_err(|_| FileError::TemplateNotUtf8(name.clone()).at(folder))?;
         templates.push((name, source));
     }
     Ok(templates)

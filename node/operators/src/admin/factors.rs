@@ -412,8 +412,8 @@ pub(super) async fn import(
     let has_keys = users.iter().any(|user| !user.keys.is_empty());
     if has_keys || key_host.is_some() {
         let host_check = check_rp_id(&admin.config.load(), &key_host.unwrap_or_default());
-        if let Err(message) = host_check {
-            return error_response(StatusCode::BAD_REQUEST, message);
+        if let Err(error) = host_check {
+            return error_response(StatusCode::BAD_REQUEST, error.to_string());
         }
     }
     let requested = users.len();

@@ -4,7 +4,7 @@ use castor_factors::SecretText;
 use castor_factors::recovery::RecoveryCode;
 use serde::Deserialize;
 
-use super::kinds::{code::ImportedTotp, key::ImportedSecurityKey};
+use super::kinds::{ImportAuthenticatorError, code::ImportedTotp, key::ImportedSecurityKey};
 use super::record::{ENROLLMENT_CODE_LIFETIME_MS, EnrollmentCode, PendingMfaApproval};
 use super::{MfaManager, MfaReadError, MfaRecord, record_id};
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Precondition, SECOND_FACTOR};
@@ -61,6 +61,15 @@ impl SkippedImports {
     pub fn count(&self) -> usize {
         self.existing.len() + self.invalid.len()
     }
+}
+
+/// An invalid authenticator among a user's imported factors.
+#[derive(Debug, thiserror::Error)]
+enum ImportRecordError {
+    #[error("an app of {0}: {1}")]
+    Totp(UserName, ImportAuthenticatorError),
+    #[error("a security key of {0}: {1}")]
+    SecurityKey(UserName, ImportAuthenticatorError),
 }
 
 impl MfaManager {
@@ -181,8 +190,8 @@ impl MfaManager {
             }
             let record = match self.build_imported_record(&imported) {
                 Ok(record) => record,
-                Err(message) => {
-                    skipped.invalid.push(message);
+                Err(error) => {
+                    skipped.invalid.push(error.to_string());
                     continue;
                 }
             };
@@ -202,17 +211,18 @@ impl MfaManager {
         Ok(skipped)
     }
 
-    fn build_imported_record(&self, imported: &ImportedFactors) -> Result<MfaRecord, String> {
-        let describe =
-            |kind: &str, reason: String| format!("{kind} of {}: {reason}", imported.user);
+    fn build_imported_record(
+        &self,
+        imported: &ImportedFactors,
+    ) -> Result<MfaRecord, ImportRecordError> {
         let mut record = MfaRecord::new(&imported.user);
         for totp in &imported.apps {
             let result = totp.import_into(self, &mut record);
-            result.map_err(|reason| describe("an app", reason))?;
+            result.map_err(|error| ImportRecordError::Totp(imported.user.clone(), error))?;
         }
         for key in &imported.keys {
             let result = key.import_into(self, &mut record);
-            result.map_err(|reason| describe("a security key", reason))?;
+            result.map_err(|error| ImportRecordError::SecurityKey(imported.user.clone(), error))?;
         }
         Ok(record)
     }

@@ -2,7 +2,7 @@
 
 use std::error::Error as _;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_util::addresses;
@@ -16,12 +16,26 @@ use tokio::net::{TcpStream, lookup_host};
 use zeroize::Zeroizing;
 
 use super::{SendFailureKind, SendMailError, ehlo_name};
+use castor_config::pem::{PemFileError, read_certificate_text};
 use castor_config::source::read_bounded;
 use castor_config::{Config, MailConfig, MailSecurity, MailServer};
 
 /// The timeout that RFC 5321 requires for the reply to the message data, which filters may inspect
 /// first. A client that gives up earlier and retries causes duplicate deliveries.
 const DATA_REPLY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// An error from loading the connection parameters.
+#[derive(Debug, thiserror::Error)]
+enum SmtpSetupError {
+    #[error("mail.password_file: {0}: {1}")]
+    PasswordFile(PathBuf, std::io::Error),
+    #[error("mail.ca_file: {0}: {1}")]
+    CaFile(PathBuf, PemFileError),
+    #[error("mail.ca_file: {0}: {1}")]
+    CaCertificate(PathBuf, Error),
+    #[error(transparent)]
+    Tls(Error),
+}
 
 struct SmtpParameters {
     server: MailServer,
@@ -45,7 +59,7 @@ pub(super) async fn send(config: &Config, message: Message) -> Result<(), SendMa
     let params = params
         .await
         .map_err(|error| SendMailError::transient(error.to_string()))?
-        .map_err(SendMailError::transient)?;
+        .map_err(|error| SendMailError::transient(error.to_string()))?;
     let timeout = config.mail.timeout.0;
     let result = match tokio::time::timeout(timeout, begin_transaction(params, timeout, &message))
         .await
@@ -222,7 +236,7 @@ fn load_parameters(
     config: &MailConfig,
     server: MailServer,
     ehlo_name: ClientId,
-) -> Result<SmtpParameters, String> {
+) -> Result<SmtpParameters, SmtpSetupError> {
     let tls = match server.security {
         MailSecurity::Plain => None,
         MailSecurity::Tls | MailSecurity::StartTls => Some(tls_parameters(
@@ -234,9 +248,9 @@ fn load_parameters(
     let credentials = account.map(|(user, file)| {
         let password = read_bounded(file).map(Zeroizing::new);
         let password =
-            password.map_err(|error| format!("mail.password_file: {}: {error}", file.display()))?;
+            password.map_err(|error| SmtpSetupError::PasswordFile(file.clone(), error))?;
         let password = password.trim_end_matches(['\n', '\r']).to_owned();
-        Ok::<_, String>(Credentials::new(user.clone(), password))
+        Ok::<_, SmtpSetupError>(Credentials::new(user.clone(), password))
     });
     Ok(SmtpParameters {
         server,
@@ -246,17 +260,16 @@ fn load_parameters(
     })
 }
 
-fn tls_parameters(host: &str, ca_file: Option<&Path>) -> Result<TlsParameters, String> {
+fn tls_parameters(host: &str, ca_file: Option<&Path>) -> Result<TlsParameters, SmtpSetupError> {
     let mut tls = TlsParameters::builder(host.to_owned());
     if let Some(file) = ca_file {
-        let describe = |reason: String| format!("mail.ca_file: {}: {reason}", file.display());
-        let text = castor_config::pem::read_certificate_text(file)
-            .map_err(|error| describe(error.to_string()))?;
-        let ca = Certificate::from_pem(text.as_bytes());
-        let ca = ca.map_err(|error| describe(error.to_string()))?;
+        let text = read_certificate_text(file)
+            .map_err(|error| SmtpSetupError::CaFile(file.to_owned(), error))?;
+        let ca = Certificate::from_pem(text.as_bytes())
+            .map_err(|error| SmtpSetupError::CaCertificate(file.to_owned(), error))?;
         tls = tls.add_root_certificate(ca);
     }
-    tls.build_rustls().map_err(|error| error.to_string())
+    tls.build_rustls().map_err(SmtpSetupError::Tls)
 }
 
 #[cfg(test)]

@@ -81,11 +81,7 @@ pub(super) fn validate_templates(
         upstream: None,
     })))?;
     if !full.contains(&format!("src=\"{url}\"")) {
-        return Err(WebError(
-            "signed_out.html: must place the url of every one of `applications` as the src of an \
-             img, or they get no logout request"
-                .into(),
-        ));
+        return Err(WebError::MissingLogoutImages);
     }
     render(&Page::ConfirmLogout {
         action: "logout".into(),

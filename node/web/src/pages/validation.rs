@@ -51,11 +51,8 @@ fn validate_language(
         "method=\"post\"",
     ] {
         if !login.contains(required) {
-            return Err(WebError(format!(
-                "login.html: the form has no {}; it must place {{{{ flow_fields }}}} and the \
-                 inputs username and password",
-                required.lines().next().unwrap_or(required)
-            )));
+            let field = required.lines().next().unwrap_or(required);
+            return Err(WebError::MissingLoginField(field.to_owned()));
         }
     }
     let warn = render(&Page::Warn(Box::new(sample_warn())))?;
@@ -88,10 +85,8 @@ fn validate_language(
         "name=\"confirmedPassword\"",
     ] {
         if !password_form.contains(required) {
-            return Err(WebError(format!(
-                "new_password.html: the form has no {}; it must place {{{{ flow_fields }}}} and four inputs",
-                required.lines().next().unwrap_or(required)
-            )));
+            let field = required.lines().next().unwrap_or(required);
+            return Err(WebError::MissingPasswordField(field.to_owned()));
         }
     }
     let notice = render(&Page::FactorNotice(Box::new(sample_factor_notice())))?;
@@ -115,7 +110,9 @@ fn require_fields(page: &str, fields: &[String], message: &str) -> Result<(), We
     if fields.iter().all(|field| page.contains(field)) {
         Ok(())
     } else {
-        Err(WebError(message.to_owned()))
+        Err(WebError::IncompleteTemplate {
+            requirement: message.to_owned(),
+        })
     }
 }
 

@@ -26,6 +26,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use castor_factors::totp::TotpSecret;
+use castor_factors::totp::TotpSecretError;
 use castor_factors::webauthn::WebauthnError;
 use minijinja::Value;
 use zeroize::Zeroizing;
@@ -44,6 +45,17 @@ pub type FactorFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Adds a verified authenticator to a record and returns its name. It may be called several times.
 pub type EnrollFn =
     Box<dyn Fn(&mut MfaRecord) -> Result<String, AddAuthenticatorError> + Send + Sync>;
+
+/// An error from importing an authenticator.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ImportAuthenticatorError {
+    #[error(transparent)]
+    Secret(#[from] TotpSecretError),
+    #[error(transparent)]
+    Credential(#[from] WebauthnError),
+    #[error(transparent)]
+    Add(#[from] AddAuthenticatorError),
+}
 
 /// An error from verifying a new authenticator.
 #[derive(Debug)]

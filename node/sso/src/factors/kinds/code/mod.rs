@@ -8,7 +8,8 @@ use zeroize::Zeroize as _;
 
 use super::{
     AccountTemplates, ChallengeSeed, EnrollFn, EnrolledAuthenticator, EnrollmentError,
-    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse, unique_name,
+    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse,
+    ImportAuthenticatorError, unique_name,
 };
 use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
 use crate::factors::{CodeVerification, MfaManager};
@@ -94,11 +95,11 @@ impl ImportedTotp {
         &self,
         factors: &MfaManager,
         record: &mut MfaRecord,
-    ) -> Result<(), String> {
-        let secret = TotpSecret::from_base32(&self.secret).map_err(|error| error.to_string())?;
+    ) -> Result<(), ImportAuthenticatorError> {
+        let secret = TotpSecret::from_base32(&self.secret)?;
         let since = self.since.unwrap_or_else(|| factors.tickets.date_now());
-        let added = record.add_totp(factors.new_totp(&self.name, since, &secret));
-        added.map(drop).map_err(|error| error.to_string())
+        record.add_totp(factors.new_totp(&self.name, since, &secret))?;
+        Ok(())
     }
 }
 

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AccountTemplates, ChallengeSeed, EnrollFn, EnrolledAuthenticator, EnrollmentError,
-    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse, unique_name,
+    FactorContext, FactorFuture, FactorKind, FactorOutcome, FactorResponse,
+    ImportAuthenticatorError, unique_name,
 };
 use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
 use crate::factors::{CodeVerification, MfaManager, record_id};
@@ -23,7 +24,7 @@ use castor_config::Config;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
-pub use party::{check_rp_id, relying_party};
+pub use party::{RpIdError, check_rp_id, relying_party};
 
 /// Appended to the encoded seed of a passkey.
 const PASSKEY_SUFFIX: &str = "!";
@@ -72,9 +73,8 @@ impl ImportedSecurityKey {
         &self,
         factors: &MfaManager,
         record: &mut MfaRecord,
-    ) -> Result<(), String> {
-        let validation = self.credential.validate();
-        validation.map_err(|error| error.to_string())?;
+    ) -> Result<(), ImportAuthenticatorError> {
+        self.credential.validate()?;
         let key = SecurityKey {
             name: sanitize_name(&self.name, "Key"),
             since: self.since.unwrap_or_else(|| factors.tickets.date_now()),
@@ -82,8 +82,8 @@ impl ImportedSecurityKey {
             is_passkey: false,
             last_used: None,
         };
-        let added = record.add_key(key, &self.handle);
-        added.map(drop).map_err(|error| error.to_string())
+        record.add_key(key, &self.handle)?;
+        Ok(())
     }
 }
 

@@ -5,6 +5,20 @@ use castor_factors::webauthn::RelyingParty;
 use castor_config::Config;
 use castor_url::Url;
 
+/// Why imported security keys cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RpIdError {
+    #[error("there are no security keys here: set http.public_url first")]
+    NoPublicUrl,
+    #[error(
+        "these security keys work only for the host {host}, but this cluster registers keys \
+         for {rp_id}. If users log in at {host} or a subdomain, set factors.key_host = \
+         \"{host}\" before any key is registered here. Otherwise leave them out: users have \
+         to register their keys again"
+    )]
+    Mismatch { host: String, rp_id: String },
+}
+
 /// Returns the relying party, or `None` if the public URL is missing or unsuitable for WebAuthn.
 pub fn relying_party(config: &Config) -> Option<RelyingParty> {
     let public_origin = config
@@ -26,18 +40,14 @@ pub fn relying_party(config: &Config) -> Option<RelyingParty> {
 /// Checks that keys that another server registered for `host` can be used with this configuration.
 ///
 /// # Errors
-/// Returns a message with the cause and the remedy.
-pub fn check_rp_id(config: &Config, host: &str) -> Result<(), String> {
-    let Some(party) = relying_party(config) else {
-        return Err("there are no security keys here: set http.public_url first".to_owned());
-    };
-    match party.id() {
-        rp_id if rp_id == host => Ok(()),
-        rp_id => Err(format!(
-            "these security keys work only for the host {host}, but this cluster registers keys \
-             for {rp_id}. If users log in at {host} or a subdomain, set factors.key_host = \
-             \"{host}\" before any key is registered here. Otherwise leave them out: users have \
-             to register their keys again"
-        )),
+/// Fails if this cluster has no relying party id, or a different one.
+pub fn check_rp_id(config: &Config, host: &str) -> Result<(), RpIdError> {
+    let party = relying_party(config).ok_or(RpIdError::NoPublicUrl)?;
+    if party.id() != host {
+        return Err(RpIdError::Mismatch {
+            host: host.to_owned(),
+            rp_id: party.id().to_owned(),
+        });
     }
+    Ok(())
 }
