@@ -46,7 +46,7 @@ pub fn router(
     let mut router = Router::new()
         .route(
             &prefixed(LOGIN),
-            get(login::handle_get).post(login::accept::handle_post),
+            get(login::handle_get).post(login::handle_post),
         )
         .route(&prefixed(ASSETS), get(assets::get));
     if !prefix.is_empty() {
@@ -60,7 +60,7 @@ pub fn router(
     let router = router
         .route(
             &prefixed(castor_web::paths::DUO),
-            get(login::duo::handle_callback).head(|| async { StatusCode::METHOD_NOT_ALLOWED }),
+            get(login::handle_duo_callback).head(|| async { StatusCode::METHOD_NOT_ALLOWED }),
         )
         .route(&prefixed("/"), get(home))
         .fallback(not_found)

@@ -11,8 +11,10 @@ use castor_services::ResponseType;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::request::RequestContext;
+use castor_sso::sign_in::sites::find_site;
 use castor_sso::sign_in::target::{
     LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+    refuse_unregistered,
 };
 use castor_web::flow::FlowState;
 use castor_web::headers;
@@ -48,7 +50,7 @@ fn resolve_target(
 ) -> Result<LoginTarget, LoginRefusal> {
     let url = ServiceUrl::parse(service)
         .map_err(|error| LoginRefusal::Malformed(format!("the service URL is refused: {error}")))?;
-    let found = match context.find_site(&url) {
+    let found = match find_site(context, &url) {
         None => context
             .sso
             .services
@@ -57,7 +59,7 @@ fn resolve_target(
         site => site,
     };
     let Some((url, service)) = found else {
-        return Err(context.refuse_unregistered(service));
+        return Err(refuse_unregistered(context, service));
     };
     let response = flow
         .method

@@ -10,7 +10,7 @@ use http::{Method, StatusCode};
 
 use castor_services::service_url::ServiceUrl;
 use castor_sso::sign_in::front_logout::LogoutDestination;
-use castor_sso::sign_in::logout::PROOF_PARAMETER;
+use castor_sso::sign_in::logout::{PROOF_PARAMETER, confirm_logout, log_out, logout_requester};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form};
@@ -30,14 +30,14 @@ pub(crate) async fn logout(request: HttpRequest) -> Response {
         return respond_to_prefetch(&context, &request.head.method, query);
     }
     if must_confirm(&context, &request.head.method, query, &cookie) {
-        return context.confirm_logout(query);
+        return confirm_logout(&context, query);
     }
-    let (requester, requested) = context.logout_requester(query).unzip();
+    let (requester, requested) = logout_requester(context.sso, query).unzip();
     let destination = requested.flatten().or_else(|| {
         let url = find_return_url(&context, query)?;
         Some(LogoutDestination::Url(url.redirect()))
     });
-    context.log_out(requester, destination).await
+    log_out(&context, requester, destination).await
 }
 
 /// Returns whether confirmation is configured, there is a session, and the user has not yet
@@ -62,7 +62,7 @@ fn respond_to_prefetch(
     method: &Method,
     query: Option<&str>,
 ) -> Response {
-    let mut response = context.confirm_logout(query);
+    let mut response = confirm_logout(context, query);
     if *method != Method::HEAD {
         *response.status_mut() = StatusCode::FORBIDDEN;
     }

@@ -21,9 +21,11 @@ use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::oidc::{AllowedGrant, ClientAuthMethod};
 use castor_sso::sign_in::OIDC_FEATURE;
-use castor_sso::sign_in::login::warn::ConsentResponse;
+use castor_sso::sign_in::login::{
+    ConsentResponse, login_with_cookie, refuse_login, resolve_login_request,
+};
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext};
-use castor_sso::sign_in::target::LoginRefusal;
+use castor_sso::sign_in::target::{LoginRefusal, check_open};
 use castor_web::cookies::SessionCookie;
 use castor_web::form::{self, Form};
 use castor_web::language::LocaleTag;
@@ -34,7 +36,7 @@ pub(crate) async fn get(Extension(oidc): Extension<OidcServer>, request: HttpReq
     let context = request.context();
     match request.query() {
         Ok(query) => oidc.authorize(&context, &query).await,
-        Err(error) => context.refuse_login(&error.into()),
+        Err(error) => refuse_login(&context, &error.into()),
     }
 }
 
@@ -51,7 +53,7 @@ pub(crate) async fn post(
     };
     match Form::parse(&body) {
         Ok(form) => oidc.authorize(&context, &form).await,
-        Err(error) => context.refuse_login(&error.into()),
+        Err(error) => refuse_login(&context, &error.into()),
     }
 }
 
@@ -80,16 +82,16 @@ impl OidcServer {
             Ok(parsed) => parsed,
             Err(error) => {
                 let message = format!("OpenID Connect: {error}");
-                return context.refuse_login(&LoginRefusal::Malformed(message));
+                return refuse_login(context, &LoginRefusal::Malformed(message));
             }
         };
         let service = match find_client(context, &callback) {
             Ok(service) => service,
-            Err(refusal) => return context.refuse_login(&refusal),
+            Err(refusal) => return refuse_login(context, &refusal),
         };
         context.use_service_theme(&service);
-        if let Err(refusal) = context.check_open(&callback.redirect_uri, &service) {
-            return context.refuse_login(&refusal);
+        if let Err(refusal) = check_open(context, &callback.redirect_uri, &service) {
+            return refuse_login(context, &refusal);
         }
         if !context.sso.accepts_logins() {
             return context.error(ErrorPageKind::NotReady);
@@ -181,16 +183,12 @@ impl OidcServer {
         };
         let Some(flow) = pending.into_flow(context) else {
             let message = "OpenID Connect: the request is too long".to_owned();
-            return context.refuse_login(&LoginRefusal::Malformed(message));
+            return refuse_login(context, &LoginRefusal::Malformed(message));
         };
         if matches!(context.read_session_cookie(), SessionCookie::Session { .. }) && !flow.renew {
-            return match context.resolve_login_request(flow, passive) {
-                Ok(login) => {
-                    context
-                        .login_with_cookie(&login, ConsentResponse::NotPrompted)
-                        .await
-                }
-                Err(refusal) => context.refuse_login(&refusal),
+            return match resolve_login_request(context, flow, passive) {
+                Ok(login) => login_with_cookie(context, &login, ConsentResponse::NotPrompted).await,
+                Err(refusal) => refuse_login(context, &refusal),
             };
         }
         // Browsers may withhold the cookie from a cross-site POST, but they send it to the login

@@ -17,7 +17,7 @@ use castor_services::RegisteredService;
 use castor_services::oidc::{ClientAuthMethod, OidcClientSettings};
 use castor_sso::gate::ActiveClient;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
-use castor_sso::sign_in::target::LoginRefusal;
+use castor_sso::sign_in::target::{LoginRefusal, refuse_unregistered};
 use castor_util::clock;
 use castor_web::form::{self, Form};
 use castor_web::headers;
@@ -109,7 +109,7 @@ pub(crate) fn find_client(
     callback: &ClientCallback,
 ) -> Result<Arc<RegisteredService>, LoginRefusal> {
     let service = context.sso.services.client(&callback.client_id);
-    let service = service.ok_or_else(|| context.refuse_unregistered(&callback.client_id))?;
+    let service = service.ok_or_else(|| refuse_unregistered(context, &callback.client_id))?;
     if service.allows_redirect_uri(&callback.redirect_uri) {
         return Ok(service);
     }

@@ -36,6 +36,7 @@ use castor_sso::sign_in::login::service_info;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
 use castor_sso::sign_in::target::{
     LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+    refuse_unregistered,
 };
 use castor_web::flow::FlowState;
 use castor_web::form::Form;
@@ -277,7 +278,7 @@ impl ProtocolAdapter for DeviceFlow {
             settings.is_some_and(|settings| settings.grants.contains(&AllowedGrant::DeviceCode))
         });
         let Some(mut service) = allowed else {
-            return Some(Err(context.refuse_unregistered(client)));
+            return Some(Err(refuse_unregistered(context, client)));
         };
         let lifetime_secs = u32::try_from(remaining.div_ceil(1000)).ok();
         Arc::make_mut(&mut service).lifetimes.service_ticket = lifetime_secs;

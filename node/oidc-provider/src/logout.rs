@@ -30,6 +30,7 @@ use castor_services::oidc::claim_mapping;
 use castor_sso::gate::{self, ActiveClient};
 use castor_sso::sign_in::POSTED_LOGOUT_FEATURE;
 use castor_sso::sign_in::front_logout::LogoutDestination;
+use castor_sso::sign_in::logout::{confirm_logout, confirm_service_logout, log_out};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::slo::{
     LogoutChannel, LogoutMessage, LogoutMessageBuilder, LogoutVisit, NoLogoutMessage,
@@ -122,11 +123,11 @@ pub(crate) async fn end_session(
     if prefetch::is_intentional(&head.method, &head.headers)
         && !needs_confirmation(&context, &request).await
     {
-        return context.log_out(None, destination).await;
+        return log_out(&context, None, destination).await;
     }
     let page = match destination {
-        Some(destination) => context.confirm_service_logout(None, Some(destination)),
-        None => Some(context.confirm_logout(None)),
+        Some(destination) => confirm_service_logout(&context, None, Some(destination)),
+        None => Some(confirm_logout(&context, None)),
     };
     page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }

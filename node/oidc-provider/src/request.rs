@@ -33,6 +33,7 @@ use castor_services::oidc::SubjectType;
 use castor_services::user_view::UserView;
 use castor_sso::consents::ConsentRequest;
 use castor_sso::gate::IssuedTicket;
+use castor_sso::sign_in::login::login_url;
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::{
     LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
@@ -143,7 +144,7 @@ pub(crate) fn redirect_to_login(
     passive: bool,
 ) -> Response {
     let gateway = if passive { "&gateway=true" } else { "" };
-    context.redirect(&format!("{}{gateway}", context.login_url(flow)))
+    context.redirect(&format!("{}{gateway}", login_url(context, flow)))
 }
 
 /// Returns the browser to the client with a code or an error.

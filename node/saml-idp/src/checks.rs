@@ -22,6 +22,7 @@ use crate::response::SamlResponder;
 use crate::single_sign_on::malformed;
 use crate::sp::SamlSp;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_sso::sign_in::login::refuse_login;
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_util::formatting::pluralize;
@@ -327,7 +328,7 @@ pub(crate) fn reject_message(
             audit_malformed(context, message, sender);
             context.error(ErrorPageKind::BadRequest)
         }
-        refusal => context.refuse_login(refusal),
+        refusal => refuse_login(context, refusal),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Builds the logout messages that the browser carries to SPs.
 //!
-//! Each step is stored as a short JSON string. Its message is written only when the [`round`]
-//! reaches that step.
+//! Each step is stored as a short JSON string. Its message is written only when the
+//! [redirect chain] reaches that step.
 //!
-//! [`round`]: castor_sso::sign_in::front_logout
+//! [redirect chain]: castor_sso::sign_in::front_logout
 
 use castor_saml::binding::{self, POST, REDIRECT, SamlMessageKind};
 use castor_saml::keys::SamlCredential;
@@ -21,8 +21,8 @@ use crate::issuer::SamlIssuer;
 use crate::response::generate_id;
 use crate::sp::SamlSp;
 use castor_services::saml::LogoutBinding;
-use castor_sso::sign_in::front_logout::LogoutHop;
 use castor_sso::sign_in::request::RequestContext;
+use castor_sso::sign_in::target::LogoutHop;
 
 const REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 

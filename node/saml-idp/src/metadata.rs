@@ -9,7 +9,7 @@ use crate::SamlIdp;
 use crate::error::ERROR_URL_QUERY;
 use crate::issuer::SamlIssuer;
 use castor_config::Config;
-use castor_sso::sign_in::institution::institution;
+use castor_sso::sign_in::institution::{institution, saml_metadata};
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::pages::ErrorPageKind;
 use castor_web::paths::{
@@ -32,7 +32,7 @@ pub(crate) async fn get(Extension(idp): Extension<SamlIdp>, request: HttpRequest
         tracing::info!("no SAML metadata: set http.public_url, and run `castor saml keys init`");
         return context.error(ErrorPageKind::NotFound);
     };
-    context.saml_metadata(text.into_bytes())
+    saml_metadata(&context, text.into_bytes())
 }
 
 impl SamlIdp {

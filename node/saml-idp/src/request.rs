@@ -24,10 +24,11 @@ use castor_services::authn_context::PASSWORD_PROTECTED;
 use castor_services::user_view::UserView;
 use castor_sso::consents::ConsentRequest;
 use castor_sso::gate::IssuedTicket;
-use castor_sso::sign_in::front_logout::LogoutHop;
+use castor_sso::sign_in::login::login_url;
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::{
-    LoginRefusal, LoginTarget, NoTicketReason, ProtocolAdapter, ServiceResponder,
+    LoginRefusal, LoginTarget, LogoutHop, NoTicketReason, ProtocolAdapter, ServiceResponder,
+    refuse_unregistered,
 };
 use castor_web::flow::FlowState;
 use castor_web::pages::{ErrorPageKind, ServiceInfo};
@@ -180,7 +181,7 @@ impl SamlIdp {
             ..RequestedAcs::default()
         };
         if sp.metadata.select_acs(acs).is_err() {
-            return Err(context.refuse_unregistered(&request.acs_url));
+            return Err(refuse_unregistered(context, &request.acs_url));
         }
         let keys = self.inner.keys.load();
         if keys.signing_key(&sp.settings.signing).is_none() {
@@ -221,7 +222,7 @@ impl ServiceResponder for SamlResponder {
         }
         // The URL was opened in a browser with an older session.
         match self.request.to_forced_flow(context, true) {
-            Some(flow) => context.redirect(&context.login_url(&flow)),
+            Some(flow) => context.redirect(&login_url(context, &flow)),
             None => context.error(ErrorPageKind::BadRequest),
         }
     }

@@ -26,8 +26,10 @@ use crate::single_sign_on::reject_malformed;
 use crate::sp::SamlSp;
 use castor_cluster::tickets::{SessionLookup, original_session};
 use castor_sso::gate::{self, SsoSession};
-use castor_sso::sign_in::front_logout::LogoutDestination;
-use castor_sso::sign_in::logout::{LogoutInitiator, LogoutOutcome};
+use castor_sso::sign_in::front_logout::{LogoutDestination, continue_logout, respond_to_logout};
+use castor_sso::sign_in::login::{clear_attempt_cookie, clear_interrupt_cookie};
+use castor_sso::sign_in::logout::{LogoutInitiator, confirm_service_logout, end_session};
+use castor_sso::sign_in::logout_page::LogoutOutcome;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_url::Url;
@@ -57,7 +59,7 @@ pub(crate) async fn redirect(
         // An SP returns the browser during front-channel logout.
         let received = binding::redirect::decode(query);
         let succeeded = !received.is_ok_and(|received| is_failure_response(&received));
-        return context.continue_logout(succeeded).await;
+        return continue_logout(&context, succeeded).await;
     }
     match binding::redirect::decode(query) {
         Ok(received) => idp.handle_logout_message(&context, &received, true).await,
@@ -142,9 +144,7 @@ impl SamlIdp {
         if received.kind == SamlMessageKind::Response {
             // An SP returns the browser during front-channel logout.
             return if has_cookies {
-                context
-                    .continue_logout(!is_failure_response(received))
-                    .await
+                continue_logout(context, !is_failure_response(received)).await
             } else {
                 render_repost_form(context, received)
             };
@@ -172,10 +172,7 @@ impl SamlIdp {
                     return render_confirmation(context, &logout, received.relay_state.as_deref());
                 }
                 let initiator = Some(logout.sp.metadata.entity_id.clone());
-                match context
-                    .end_session(&cookie, LogoutInitiator::Browser, initiator)
-                    .await
-                {
+                match end_session(context, &cookie, LogoutInitiator::Browser, initiator).await {
                     Ok(outcome) => outcome,
                     Err(error) => {
                         // Log reference: tickets/session-end | The node is temporarily unable to serve | Run `castor sessions end` again,
@@ -192,10 +189,7 @@ impl SamlIdp {
             // An unreachable node may hold the session. The tombstone ends it there when the
             // partition heals.
             SessionLookup::NotFound if logout.is_signed => {
-                match context
-                    .end_session(&cookie, LogoutInitiator::Browser, None)
-                    .await
-                {
+                match end_session(context, &cookie, LogoutInitiator::Browser, None).await {
                     Ok(outcome) => outcome,
                     Err(_) => return context.error(ErrorPageKind::NotReady),
                 }
@@ -207,12 +201,12 @@ impl SamlIdp {
         };
         let had_session = outcome.had_session();
         let destination = logout.final_destination(received.relay_state.as_deref());
-        let mut response = context.respond_to_logout(outcome, destination).await;
+        let mut response = respond_to_logout(context, outcome, destination).await;
         if had_session {
             set_cookie(&mut response, context.sso.cookies().remove());
         }
-        set_cookie(&mut response, context.clear_attempt_cookie());
-        set_cookie(&mut response, context.clear_interrupt_cookie());
+        set_cookie(&mut response, clear_attempt_cookie(context.headers));
+        set_cookie(&mut response, clear_interrupt_cookie(context.headers));
         response
     }
 
@@ -298,7 +292,7 @@ fn render_confirmation(
 ) -> Response {
     let provider = &logout.sp.metadata;
     let destination = logout.final_destination(relay_state);
-    let page = context.confirm_service_logout(Some(&provider.entity_id), destination);
+    let page = confirm_service_logout(context, Some(&provider.entity_id), destination);
     page.unwrap_or_else(|| context.error(ErrorPageKind::Internal))
 }
 

@@ -16,7 +16,9 @@ use crate::checks::audit_untrusted;
 use crate::checks::reject_message;
 use crate::checks::{CheckedRequest, ReceivedRequest, sniff_issuer};
 use crate::request::PendingAuthnRequest;
-use castor_sso::sign_in::login::warn::ConsentResponse;
+use castor_sso::sign_in::login::{
+    ConsentResponse, login_with_cookie, refuse_login, resolve_login_request,
+};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_web::cookies::SessionCookie;
@@ -227,13 +229,9 @@ impl SamlIdp {
             return reject_message(context, &refusal, sender);
         };
         if matches!(context.read_session_cookie(), SessionCookie::Session { .. }) && !flow.renew {
-            return match context.resolve_login_request(flow, passive) {
-                Ok(login) => {
-                    context
-                        .login_with_cookie(&login, ConsentResponse::NotPrompted)
-                        .await
-                }
-                Err(refusal) => context.refuse_login(&refusal),
+            return match resolve_login_request(context, flow, passive) {
+                Ok(login) => login_with_cookie(context, &login, ConsentResponse::NotPrompted).await,
+                Err(refusal) => refuse_login(context, &refusal),
             };
         }
         // Browsers may withhold the cookie from a cross-site POST, or from a path outside the

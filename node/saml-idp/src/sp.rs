@@ -7,7 +7,7 @@ use castor_metadata::SpLookupError;
 
 use crate::SamlIdp;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::LoginRefusal;
+use castor_sso::sign_in::target::{LoginRefusal, refuse_unregistered};
 
 /// An SP with its service definition and metadata.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl SamlIdp {
         });
         result.map(SamlSp::from).map_err(|error| {
             if error == SpLookupError::NoDefinition {
-                return context.refuse_unregistered(entity_id);
+                return refuse_unregistered(context, entity_id);
             }
             tracing::warn!(entity_id, "a SAML SP has no usable metadata: {error}");
             context.audit_refusal(

@@ -95,6 +95,20 @@ pub fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item =
         .map(|value| value.trim_matches('"'))
 }
 
+/// Builds a cookie whose name starts with `__Host-`. Without `max_age_s`, it lasts until the
+/// browser closes.
+pub fn host_cookie(name: &str, value: &str, max_age_s: Option<u64>) -> Option<HeaderValue> {
+    let mut cookie = format!("{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax");
+    cookie.push_str(&max_age(max_age_s));
+    HeaderValue::try_from(cookie).ok()
+}
+
+/// Removes a [`host_cookie`] if the request has it.
+pub fn clear_host_cookie(headers: &HeaderMap, name: &str) -> Option<HeaderValue> {
+    values(headers, name).next()?;
+    host_cookie(name, "", Some(0))
+}
+
 fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<SessionCookie> {
     let sealed = SealedValue::from_text(value).ok()?;
     let opened = sealed

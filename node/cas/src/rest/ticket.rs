@@ -12,7 +12,7 @@ use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::SessionLookup;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate::{self, Denial, SsoSession, TicketDestination};
-use castor_sso::sign_in::logout::LogoutInitiator;
+use castor_sso::sign_in::logout::{self, LogoutInitiator};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::cookies::SessionCookie;
 
@@ -78,8 +78,7 @@ async fn end_session(context: &RequestContext<'_>, id: &str) -> Result<TicketId,
         stale_key: false,
         fields: Fields::default(),
     };
-    context
-        .end_session(&presented, LogoutInitiator::ApiClient, None)
+    logout::end_session(context, &presented, LogoutInitiator::ApiClient, None)
         .await
         .map_err(Denial::from)?;
     Ok(id)

@@ -10,6 +10,7 @@ use castor_audit::AuditAction;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_sso::consents::{ServiceConsent, strip_notice_prefix};
 use castor_sso::gate;
+use castor_sso::sign_in::target::notice_display_name;
 use castor_web::pages::attribute_label_key;
 
 pub(super) const REVOKE_PATH: &str = "/take-back";
@@ -21,7 +22,7 @@ impl SignedInRequest {
         let Some(consents) = &sso.consents else {
             return Vec::new();
         };
-        let identity = self.context().identify(&self.session.tgt.principal).await;
+        let identity = gate::identify(&self.site.sso, &self.session.tgt.principal).await;
         let granted = consents.list_for_user(self.user_name(), &identity);
         let row = |consent: &ServiceConsent| {
             let context = self.context();
@@ -45,7 +46,7 @@ impl SignedInRequest {
     /// Returns the display name from the definition or the metadata, or else the id.
     pub(super) fn service_name(&self, service_id: &str) -> String {
         if let Some(entity_id) = strip_notice_prefix(service_id) {
-            let name = self.context().notice_display_name(entity_id);
+            let name = notice_display_name(&self.context(), entity_id);
             return name.unwrap_or_else(|| entity_id.to_owned());
         }
         let registered = self.site.sso.services.client(service_id);
@@ -61,10 +62,7 @@ pub(super) async fn revoke(request: SignedInRequest) -> Response {
     let Some(consents) = &sso.consents else {
         return request.flash_error("", "account_not_saved", &[]);
     };
-    let identity = request
-        .context()
-        .identify(&request.session.tgt.principal)
-        .await;
+    let identity = gate::identify(&request.site.sso, &request.session.tgt.principal).await;
     let revocation = consents.revoke(user, &identity, service_id, sso.replica.date_now());
     if let Err(error) = revocation.await {
         return request.save_failed(&error);

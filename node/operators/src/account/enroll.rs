@@ -19,7 +19,9 @@ use castor_sso::factors::kinds::{
 };
 use castor_sso::factors::record::{AddAuthenticatorError, sanitize_name};
 use castor_sso::factors::{CodeVerification, MfaManager, MfaRecord};
+use castor_sso::gate::{has_duo, may_enroll, owns_mfa_record};
 use castor_sso::mail::MfaEvent;
+use castor_sso::sign_in::login::bind_mfa_owner;
 use castor_sso::sign_in::sites::ACCOUNT;
 use castor_web::pages::ErrorPageKind;
 use castor_web::paths::LOGIN;
@@ -33,7 +35,7 @@ impl SignedInRequest {
     fn check_can_enroll(&self, factor: Factor) -> Result<MfaRecord, Box<Response>> {
         let record = self.mfa_record()?;
         let context = self.context();
-        if !record.is_protected() && context.has_duo() {
+        if !record.is_protected() && has_duo(&context.sso.config.load()) {
             // *Security*: enrolling a first factor with only the password would bypass Duo.
             if !self.session.tgt.principal.login.has_verified_factor() {
                 let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
@@ -41,7 +43,7 @@ impl SignedInRequest {
                 let login = format!("{prefix}{LOGIN}?service={service}&authn_method={duo}");
                 return Err(Box::new(context.redirect(&login)));
             }
-        } else if !record.is_protected() && !context.may_enroll() {
+        } else if !record.is_protected() && !may_enroll(&context) {
             return Err(Box::new(self.flash_error("", "account_not_here", &[])));
         }
         if record.is_full(factor) {
@@ -53,7 +55,7 @@ impl SignedInRequest {
     /// Returns whether the record under the user's name belongs to this user. If it has factors,
     /// the user has already verified one to open the page.
     async fn owns_record(&self, record: &MfaRecord) -> bool {
-        record.is_protected() || self.context().owns_mfa_record(&self.session).await
+        record.is_protected() || owns_mfa_record(&self.site.sso, &self.session).await
     }
 
     /// Renders the enrollment page, with the error of the previous attempt if there was one.
@@ -271,7 +273,7 @@ impl SignedInRequest {
             format!("{audit_label}: {name}"),
         );
         self.notify_user(mail, self.form_field("sealed"));
-        context.bind_mfa_owner(factors, &self.session.tgt.principal);
+        bind_mfa_owner(context.sso, factors, &self.session.tgt.principal);
         let message_key = match (has_codes, is_passkey) {
             (true, _) => format!("account_{slug}_added"),
             (false, true) => "account_passkey_added_without_codes".to_owned(),

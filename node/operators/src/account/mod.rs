@@ -43,6 +43,7 @@ use castor_sso::factors::record::MAX_LOGIN_AGE_MS;
 use castor_sso::factors::{MfaManager, MfaRecord};
 use castor_sso::mail::MfaEvent;
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::factor_mail::notify_user;
 use castor_sso::sign_in::sites::{ACCOUNT, BuiltInSite};
 use castor_user::UserName;
 use castor_web::WebError;
@@ -244,7 +245,7 @@ impl SignedInRequest {
     fn notify_user(&self, notification: MfaEvent, event: &str) {
         let user = &self.session.tgt.principal;
         let context = self.context();
-        context.notify_user(&user.name, &user.attributes, notification, event);
+        notify_user(&context, &user.name, &user.attributes, notification, event);
     }
 
     /// Logs that a change could not be stored, and builds the response.

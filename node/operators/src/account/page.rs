@@ -10,6 +10,8 @@ use castor_cluster::tickets::OfflineAccess;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{MfaRecord, TrustedBrowser};
+use castor_sso::sign_in::idp;
+use castor_sso::sign_in::login::trusted_browser;
 use castor_user::User;
 use castor_web::agent;
 
@@ -84,7 +86,7 @@ fn provider_title(request: &SignedInRequest, user: &User) -> Option<String> {
     let provider = request.site.sso.upstreams.find(name);
     Some(provider.map_or_else(
         || name.to_owned(),
-        |upstream| request.context().provider_title(&upstream),
+        |upstream| idp::provider_title(&request.context(), &upstream),
     ))
 }
 
@@ -117,7 +119,7 @@ fn factor_section(
 
 fn record_context(request: &SignedInRequest, record: &MfaRecord) -> Value {
     let now = request.site.sso.replica.date_now();
-    let current = request.context().trusted_browser(record);
+    let current = trusted_browser(&request.context(), record);
     let current = current.map(|browser| browser.digest.clone());
     let row = |browser: &TrustedBrowser| {
         let (program, system) = agent::browser_and_system(&browser.name);

@@ -8,6 +8,7 @@ use castor_audit::AuditAction;
 use castor_sso::factors::MfaRecord;
 use castor_sso::factors::kinds::key::signals;
 use castor_sso::mail::MfaEvent;
+use castor_sso::sign_in::login::{allows_passkey, bind_mfa_owner, is_on_shared_computer};
 use castor_sso::sign_in::sites::ACCOUNT;
 use castor_user::AccountId;
 use castor_web::form::encode;
@@ -19,12 +20,12 @@ pub(super) const REMOVED_QUERY: &str = "removed";
 
 impl SignedInRequest {
     pub(super) fn may_use_passkeys(&self) -> bool {
-        self.context().allows_passkey(&self.session.tgt.principal)
+        allows_passkey(&self.site.sso, &self.session.tgt.principal)
     }
 
     /// Returns whether the user may create a passkey on this computer.
     pub(super) fn may_create_passkey(&self) -> bool {
-        self.may_use_passkeys() && !self.context().is_on_shared_computer()
+        self.may_use_passkeys() && !is_on_shared_computer(&self.context())
     }
 
     /// Builds the template context for passkeys, or returns `None` if the user may not use them.
@@ -106,7 +107,7 @@ pub(super) async fn set_passwordless(request: SignedInRequest) -> Response {
     }
     if has_changed && enable {
         request.notify_user(MfaEvent::PasskeyEnabled, &request.client.request_id);
-        context.bind_mfa_owner(factors, &request.session.tgt.principal);
+        bind_mfa_owner(context.sso, factors, &request.session.tgt.principal);
     }
     request.flash_success("", message_key, &[("name", name)])
 }

@@ -5,6 +5,7 @@ use castor_services::access::AccessDecision;
 use castor_services::definition::DefinitionStatus;
 use castor_services::factors::Factor;
 use castor_services::rules::is_listed_or_wildcard;
+use castor_sso::gate::has_duo;
 
 /// A rule that requires a second factor.
 pub(super) struct FactorRequirement {
@@ -36,7 +37,7 @@ impl SignedInRequest {
         let sso = &self.site.sso;
         let mut requirements = Vec::new();
         // A user needs no built-in factor where Duo is accepted.
-        let has_duo = self.context().has_duo();
+        let has_duo = has_duo(&self.site.sso.config.load());
         if !has_duo
             && is_listed_or_wildcard(&sso.config.load().factors.demanded_of, &tgt.principal)
                 .is_possible()

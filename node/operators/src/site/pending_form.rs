@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::extract::Path;
 use axum::response::Response;
 use castor_proto::ticket::{TicketId, Tst};
+use castor_sso::sign_in::pending::take_state;
 use minijinja::context;
 
 use super::sign_in::{LoginRequirement, PagePath};
@@ -64,7 +65,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
 /// Shows a stored form, with a button that submits it again.
 pub(crate) async fn show<S: Site>(Path(id): Path<String>, request: SignedInRequest<S>) -> Response {
     let result = match TicketId::parse(&id) {
-        Ok(id) => request.context().take_state(&id, "").await,
+        Ok(id) => take_state(&request.context(), &id, "").await,
         Err(_) => Ok(None),
     };
     let state = match result {

@@ -47,267 +47,273 @@ pub(crate) enum CredentialResult {
     Unavailable,
 }
 
-impl RequestContext<'_> {
-    /// Verifies a user name and password, and audits the result. `service` is used only for the
-    /// audit log.
-    pub(crate) async fn verify_credentials(
-        &self,
-        username: &str,
-        password: &str,
-        service: Option<&str>,
-    ) -> CredentialResult {
-        if self.has_failed(ExternalDependency::Password)
-            || self.has_failed(ExternalDependency::Hook)
-        {
-            return CredentialResult::Unavailable;
-        }
+/// Verifies a user name and password, and audits the result. `service` is used only for the
+/// audit log.
+pub(super) async fn verify_credentials(
+    context: &RequestContext<'_>,
+    username: &str,
+    password: &str,
+    service: Option<&str>,
+) -> CredentialResult {
+    if context.notes().has_failed(ExternalDependency::Password)
+        || context.notes().has_failed(ExternalDependency::Hook)
+    {
+        return CredentialResult::Unavailable;
+    }
 
-        let started_at = self.sso.tickets.now();
-        let parsed =
-            PasswordCredential::from_input(username, password, &self.sso.config.load().authn);
-        let credential = match parsed {
-            Ok(credential) => credential,
-            Err(CredentialError::Missing) => return CredentialResult::Missing,
-            Err(CredentialError::TooLong | CredentialError::Malformed) => {
-                self.record_malformed(service);
-                return CredentialResult::Rejected;
-            }
-        };
-        let username = credential.username();
-        let revoked_at = gate::find_revocation(&self.sso.replica, username);
-        let attempt = match self.check_throttle(username, service).await {
-            Ok(attempt) => attempt,
-            Err(throttled) => return CredentialResult::Throttled(throttled),
-        };
-        self.audit(AuditAction::AuthenticationEventTriggered, None, "password");
-        match self.sso.authn.authenticate(&credential).await {
-            AuthnOutcome::Accepted {
+    let started_at = context.sso.tickets.now();
+    let parsed =
+        PasswordCredential::from_input(username, password, &context.sso.config.load().authn);
+    let credential = match parsed {
+        Ok(credential) => credential,
+        Err(CredentialError::Missing) => return CredentialResult::Missing,
+        Err(CredentialError::TooLong | CredentialError::Malformed) => {
+            record_malformed(context, service);
+            return CredentialResult::Rejected;
+        }
+    };
+    let username = credential.username();
+    let revoked_at = gate::find_revocation(&context.sso.replica, username);
+    let attempt = match check_throttle(context, username, service).await {
+        Ok(attempt) => attempt,
+        Err(throttled) => return CredentialResult::Throttled(throttled),
+    };
+    context.audit(AuditAction::AuthenticationEventTriggered, None, "password");
+    match context.sso.authn.authenticate(&credential).await {
+        AuthnOutcome::Accepted {
+            principal,
+            handler,
+            expiry_warning,
+            incomplete_sources,
+            account_id,
+            password_version,
+        } => {
+            let start = LoginStart::new(
+                &context.sso.replica,
+                &principal.name,
+                started_at,
+                password_version,
+            )
+            .revocable_after(started_at.max(revoked_at));
+            context.sso.throttle.remember_name(username);
+            attempt.record_success().await;
+            let principal =
+                accept_account(context, principal, account_id, handler, incomplete_sources);
+            CredentialResult::Accepted {
                 principal,
                 handler,
-                expiry_warning,
-                incomplete_sources,
-                account_id,
-                password_version,
-            } => {
-                let start = LoginStart::new(
-                    &self.sso.replica,
-                    &principal.name,
-                    started_at,
-                    password_version,
-                )
-                .revocable_after(started_at.max(revoked_at));
-                self.sso.throttle.remember_name(username);
-                attempt.record_success().await;
-                let principal =
-                    self.accept_account(principal, account_id, handler, incomplete_sources);
-                CredentialResult::Accepted {
-                    principal,
-                    handler,
-                    notice: expiry_warning,
-                    start,
-                }
+                notice: expiry_warning,
+                start,
             }
-            AuthnOutcome::Rejected(rejection) => {
-                // Count the failure before responding, so that a client cannot retry ahead of the
-                // throttle.
+        }
+        AuthnOutcome::Rejected(rejection) => {
+            // Count the failure before responding, so that a client cannot retry ahead of the
+            // throttle.
+            attempt.record_failure().await;
+            record_refusal(context, username, rejection, service).await;
+            CredentialResult::Rejected
+        }
+        AuthnOutcome::Restricted {
+            rejection,
+            can_change,
+        } => {
+            // The lock can be reported before the password is checked, so it counts as a failure.
+            if rejection == AuthnRejection::Locked {
                 attempt.record_failure().await;
-                self.record_refusal(username, rejection, service).await;
-                CredentialResult::Rejected
+            } else {
+                attempt.record_success().await;
             }
-            AuthnOutcome::Restricted {
+            record_refusal(context, username, rejection, service).await;
+            CredentialResult::AccountUnusable {
                 rejection,
                 can_change,
-            } => {
-                // The lock can be reported before the password is checked, so it counts as a failure.
-                if rejection == AuthnRejection::Locked {
-                    attempt.record_failure().await;
-                } else {
-                    attempt.record_success().await;
-                }
-                self.record_refusal(username, rejection, service).await;
-                CredentialResult::AccountUnusable {
-                    rejection,
-                    can_change,
-                }
-            }
-            AuthnOutcome::Unavailable(cause) => {
-                self.record_unavailable(username, service, &cause).await;
-                CredentialResult::Unavailable
             }
         }
-    }
-
-    /// Audits a successful authentication and builds the principal for the session.
-    fn accept_account(
-        &self,
-        principal: Account,
-        account_id: AccountId,
-        handler: &'static str,
-        incomplete_sources: Vec<IncompleteSource>,
-    ) -> User {
-        let details = AccountDetails {
-            account_id,
-            ..AccountDetails::default()
-        };
-        let account = ActiveAccount {
-            principal,
-            details,
-            handler,
-            incomplete_sources,
-        };
-        let mut message = format!("{}: accepted", account.handler);
-        if !account.incomplete_sources.is_empty() {
-            let names: Vec<&str> = account
-                .incomplete_sources
-                .iter()
-                .map(|source| source.name)
-                .collect();
-            message.push_str(&format!(", without attributes of {}", names.join(", ")));
+        AuthnOutcome::Unavailable(cause) => {
+            record_unavailable(context, username, service, &cause).await;
+            CredentialResult::Unavailable
         }
-        self.audit(
-            AuditAction::AuthenticationSuccess,
-            Some(account.principal.name.as_str()),
-            message,
-        );
-        let mut principal = gate::to_principal(account);
-        gate::fit_into_session(self.sso, &mut principal);
-        principal
     }
+}
 
-    fn record_malformed(&self, service: Option<&str>) {
-        self.audit(AuditAction::AuthenticationEventTriggered, None, "password");
-        let message = "malformed user name or password";
-        let details = RefusalDetails::new(RefusalReason::MalformedCredentials, service);
-        self.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
+/// Audits a successful authentication and builds the principal for the session.
+fn accept_account(
+    context: &RequestContext<'_>,
+    principal: Account,
+    account_id: AccountId,
+    handler: &'static str,
+    incomplete_sources: Vec<IncompleteSource>,
+) -> User {
+    let details = AccountDetails {
+        account_id,
+        ..AccountDetails::default()
+    };
+    let account = ActiveAccount {
+        principal,
+        details,
+        handler,
+        incomplete_sources,
+    };
+    let mut message = format!("{}: accepted", account.handler);
+    if !account.incomplete_sources.is_empty() {
+        let names: Vec<&str> = account
+            .incomplete_sources
+            .iter()
+            .map(|source| source.name)
+            .collect();
+        message.push_str(&format!(", without attributes of {}", names.join(", ")));
     }
+    context.audit(
+        AuditAction::AuthenticationSuccess,
+        Some(account.principal.name.as_str()),
+        message,
+    );
+    let mut principal = gate::to_principal(account);
+    gate::fit_into_session(context.sso, &mut principal);
+    principal
+}
 
-    async fn record_unavailable(&self, username: &str, service: Option<&str>, cause: &str) {
-        self.record_failure(ExternalDependency::Password).await;
-        let details = RefusalDetails::new(RefusalReason::Unavailable, service).with_detail(cause);
-        let audit_name = self.sso.throttle.loggable_name(username).await;
-        self.audit_refusal(
-            AuditAction::AuthenticationFailed,
-            Some(&audit_name),
-            "not checked: a directory does not answer, or too many sign-ins are waiting",
-            details,
-        );
+fn record_malformed(context: &RequestContext<'_>, service: Option<&str>) {
+    context.audit(AuditAction::AuthenticationEventTriggered, None, "password");
+    let message = "malformed user name or password";
+    let details = RefusalDetails::new(RefusalReason::MalformedCredentials, service);
+    context.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
+}
+
+async fn record_unavailable(
+    context: &RequestContext<'_>,
+    username: &str,
+    service: Option<&str>,
+    cause: &str,
+) {
+    context
+        .notes()
+        .record_failure(ExternalDependency::Password)
+        .await;
+    let details = RefusalDetails::new(RefusalReason::Unavailable, service).with_detail(cause);
+    let audit_name = context.sso.throttle.loggable_name(username).await;
+    context.audit_refusal(
+        AuditAction::AuthenticationFailed,
+        Some(&audit_name),
+        "not checked: a directory does not answer, or too many sign-ins are waiting",
+        details,
+    );
+}
+
+/// Audits a rejection. An unusable account gets an additional event.
+async fn record_refusal(
+    context: &RequestContext<'_>,
+    username: &str,
+    rejection: AuthnRejection,
+    service: Option<&str>,
+) {
+    if rejection != AuthnRejection::UnknownUser {
+        context.sso.throttle.remember_name(username);
     }
-
-    /// Audits a rejection. An unusable account gets an additional event.
-    async fn record_refusal(
-        &self,
-        username: &str,
-        rejection: AuthnRejection,
-        service: Option<&str>,
-    ) {
-        if rejection != AuthnRejection::UnknownUser {
-            self.sso.throttle.remember_name(username);
+    let audit_name = context.sso.throttle.loggable_name(username).await;
+    // *Security*: done for every name, so that timing does not reveal which users exist.
+    let is_missing = context.sso.authn.is_bulk_removed(username);
+    let reason = match rejection {
+        AuthnRejection::UnknownUser if is_missing => RefusalReason::MissingFromUsersFile,
+        other => audit_reason(other),
+    };
+    let (message, details) = (rejection.as_str(), RefusalDetails::new(reason, service));
+    context.audit_refusal(
+        AuditAction::AuthenticationFailed,
+        Some(&audit_name),
+        message,
+        details,
+    );
+    let action = match rejection {
+        AuthnRejection::PasswordExpired => AuditAction::PasswordExpired,
+        AuthnRejection::MustChange => AuditAction::PasswordMustChange,
+        AuthnRejection::AccountExpired => AuditAction::AccountExpired,
+        AuthnRejection::Disabled
+        | AuthnRejection::NoPassword
+        | AuthnRejection::UnreadableHash
+        | AuthnRejection::NotAllowed => AuditAction::AccountDisabled,
+        AuthnRejection::Locked => AuditAction::AccountLocked,
+        AuthnRejection::OutsideHours => AuditAction::AccountOutsideHours,
+        AuthnRejection::InvalidWorkstation => AuditAction::AccountWrongLocation,
+        AuthnRejection::WrongPassword | AuthnRejection::UnknownUser | AuthnRejection::Ambiguous => {
+            return;
         }
-        let audit_name = self.sso.throttle.loggable_name(username).await;
-        // *Security*: done for every name, so that timing does not reveal which users exist.
-        let is_missing = self.sso.authn.is_bulk_removed(username);
-        let reason = match rejection {
-            AuthnRejection::UnknownUser if is_missing => RefusalReason::MissingFromUsersFile,
-            other => audit_reason(other),
-        };
-        let (message, details) = (rejection.as_str(), RefusalDetails::new(reason, service));
-        self.audit_refusal(
-            AuditAction::AuthenticationFailed,
-            Some(&audit_name),
-            message,
-            details,
-        );
-        let action = match rejection {
-            AuthnRejection::PasswordExpired => AuditAction::PasswordExpired,
-            AuthnRejection::MustChange => AuditAction::PasswordMustChange,
-            AuthnRejection::AccountExpired => AuditAction::AccountExpired,
-            AuthnRejection::Disabled
-            | AuthnRejection::NoPassword
-            | AuthnRejection::UnreadableHash
-            | AuthnRejection::NotAllowed => AuditAction::AccountDisabled,
-            AuthnRejection::Locked => AuditAction::AccountLocked,
-            AuthnRejection::OutsideHours => AuditAction::AccountOutsideHours,
-            AuthnRejection::InvalidWorkstation => AuditAction::AccountWrongLocation,
-            AuthnRejection::WrongPassword
-            | AuthnRejection::UnknownUser
-            | AuthnRejection::Ambiguous => return,
-        };
-        self.audit(action, Some(&audit_name), "sign-in");
-    }
+    };
+    context.audit(action, Some(&audit_name), "sign-in");
+}
 
-    /// Changes a password. It is throttled and audited like a login, so it gives an attacker no
-    /// additional guesses.
-    pub(crate) async fn change_password(
-        &self,
-        username: &str,
-        old: &str,
-        new: &Zeroizing<String>,
-    ) -> Result<PasswordChangeOutcome, Throttled> {
-        let parsed = PasswordCredential::from_input(username, old, &self.sso.config.load().authn);
-        let Ok(credential) = parsed else {
-            return Ok(PasswordChangeOutcome::Rejected);
-        };
-        if let Some(violation) = find_password_violation(old, new) {
-            return Ok(PasswordChangeOutcome::PolicyViolation(violation));
-        }
-        let username = credential.username();
-        let attempt = self.check_throttle(username, None).await?;
-        let outcome = self.sso.authn.change_password(&credential, new).await;
-        match outcome {
-            PasswordChangeOutcome::Changed => {
-                self.sso.throttle.remember_name(username);
-                attempt.record_success().await;
-                self.audit(
-                    AuditAction::PasswordChanged,
-                    Some(username),
-                    "at the sign-in page",
-                );
-            }
-            PasswordChangeOutcome::Rejected => {
-                attempt.record_failure().await;
-                let audit_name = self.sso.throttle.loggable_name(username).await;
-                self.audit(
-                    AuditAction::PasswordNotChanged,
-                    Some(&audit_name),
-                    "the old password is refused",
-                );
-            }
-            PasswordChangeOutcome::PolicyViolation(violation) => {
-                let audit_name = self.sso.throttle.loggable_name(username).await;
-                let message = format!("{violation:?}");
-                self.audit(AuditAction::PasswordNotChanged, Some(&audit_name), message);
-            }
-            // The old password was correct.
-            PasswordChangeOutcome::Unsupported => attempt.record_success().await,
-            PasswordChangeOutcome::Unavailable => {}
-        }
-        Ok(outcome)
+/// Changes a password. It is throttled and audited like a login, so it gives an attacker no
+/// additional guesses.
+pub(super) async fn change_password(
+    context: &RequestContext<'_>,
+    username: &str,
+    old: &str,
+    new: &Zeroizing<String>,
+) -> Result<PasswordChangeOutcome, Throttled> {
+    let parsed = PasswordCredential::from_input(username, old, &context.sso.config.load().authn);
+    let Ok(credential) = parsed else {
+        return Ok(PasswordChangeOutcome::Rejected);
+    };
+    if let Some(violation) = find_password_violation(old, new) {
+        return Ok(PasswordChangeOutcome::PolicyViolation(violation));
     }
-
-    /// Allows an attempt unless too many have failed.
-    async fn check_throttle(
-        &self,
-        username: &str,
-        service: Option<&str>,
-    ) -> Result<ThrottleAttempt, Throttled> {
-        let result = self
-            .sso
-            .throttle
-            .begin_login_attempt(username, self.client.client.address);
-        if let Err(throttled) = &result {
-            let audit_name = self.sso.throttle.loggable_name(username).await;
-            let (limit, seconds) = (throttled.scope.as_str(), throttled.seconds);
-            let message = format!("by {limit}, for {seconds} s");
-            let details = RefusalDetails::new(RefusalReason::Throttled, service);
-            self.audit_refusal(
-                AuditAction::ThrottledLoginAttempt,
-                Some(&audit_name),
-                message,
-                details,
+    let username = credential.username();
+    let attempt = check_throttle(context, username, None).await?;
+    let outcome = context.sso.authn.change_password(&credential, new).await;
+    match outcome {
+        PasswordChangeOutcome::Changed => {
+            context.sso.throttle.remember_name(username);
+            attempt.record_success().await;
+            context.audit(
+                AuditAction::PasswordChanged,
+                Some(username),
+                "at the sign-in page",
             );
         }
-        result
+        PasswordChangeOutcome::Rejected => {
+            attempt.record_failure().await;
+            let audit_name = context.sso.throttle.loggable_name(username).await;
+            context.audit(
+                AuditAction::PasswordNotChanged,
+                Some(&audit_name),
+                "the old password is refused",
+            );
+        }
+        PasswordChangeOutcome::PolicyViolation(violation) => {
+            let audit_name = context.sso.throttle.loggable_name(username).await;
+            let message = format!("{violation:?}");
+            context.audit(AuditAction::PasswordNotChanged, Some(&audit_name), message);
+        }
+        // The old password was correct.
+        PasswordChangeOutcome::Unsupported => attempt.record_success().await,
+        PasswordChangeOutcome::Unavailable => {}
     }
+    Ok(outcome)
+}
+
+/// Allows an attempt unless too many have failed.
+async fn check_throttle(
+    context: &RequestContext<'_>,
+    username: &str,
+    service: Option<&str>,
+) -> Result<ThrottleAttempt, Throttled> {
+    let result = context
+        .sso
+        .throttle
+        .begin_login_attempt(username, context.client.client.address);
+    if let Err(throttled) = &result {
+        let audit_name = context.sso.throttle.loggable_name(username).await;
+        let (limit, seconds) = (throttled.scope.as_str(), throttled.seconds);
+        let message = format!("by {limit}, for {seconds} s");
+        let details = RefusalDetails::new(RefusalReason::Throttled, service);
+        context.audit_refusal(
+            AuditAction::ThrottledLoginAttempt,
+            Some(&audit_name),
+            message,
+            details,
+        );
+    }
+    result
 }
 
 /// Returns the account state that the login page displays.

@@ -12,83 +12,86 @@ const MAX_USER_AGENT_CHARS: usize = 500;
 /// Attributes, each with its values.
 type Attributes = [(String, Vec<String>)];
 
-impl RequestContext<'_> {
-    /// Queues a notification. `event_id` must stay the same when the request is retried.
-    pub fn notify_user(
-        &self,
-        user: &UserName,
-        attributes: &Attributes,
-        event: MfaEvent,
-        event_id: &str,
-    ) {
-        if let Some(factors) = &self.sso.factors {
-            factors.notify(self.build_notification(user, attributes, event), event_id);
-        }
+/// Queues a notification. `event_id` must stay the same when the request is retried.
+pub fn notify_user(
+    context: &RequestContext<'_>,
+    user: &UserName,
+    attributes: &Attributes,
+    event: MfaEvent,
+    event_id: &str,
+) {
+    if let Some(factors) = &context.sso.factors {
+        factors.notify(
+            build_notification(context, user, attributes, event),
+            event_id,
+        );
     }
+}
 
-    /// Notifies the user if a recovery code was used, or if invalid codes suggest an attack.
-    pub(super) fn notify_code_result(
-        &self,
-        record: &MfaRecord,
-        attributes: &Attributes,
-        input: &str,
-        verification: CodeVerification,
-        event_id: &str,
-    ) {
-        let Some(factors) = &self.sso.factors else {
-            return;
-        };
-        let user = &record.user;
-        match verification {
-            CodeVerification::Valid => {
-                let key = factors.recovery_key(record.name_for_hashing());
-                if record.find_recovery_code(input, &key).is_some() {
-                    let remaining = record.recovery.len().saturating_sub(1);
-                    self.notify_user(
-                        user,
-                        attributes,
-                        MfaEvent::RecoveryCodeUsed { remaining },
-                        event_id,
-                    );
-                }
-            }
-            CodeVerification::Invalid | CodeVerification::ClockSkew(_) => {
-                factors.notify_failed_attempts(self.build_notification(
+/// Notifies the user if a recovery code was used, or if invalid codes suggest an attack.
+pub(super) fn notify_code_result(
+    context: &RequestContext<'_>,
+    record: &MfaRecord,
+    attributes: &Attributes,
+    input: &str,
+    verification: CodeVerification,
+    event_id: &str,
+) {
+    let Some(factors) = &context.sso.factors else {
+        return;
+    };
+    let user = &record.user;
+    match verification {
+        CodeVerification::Valid => {
+            let key = factors.recovery_key(record.name_for_hashing());
+            if record.find_recovery_code(input, &key).is_some() {
+                let remaining = record.recovery.len().saturating_sub(1);
+                notify_user(
+                    context,
                     user,
                     attributes,
-                    MfaEvent::FailedAttempts,
-                ));
+                    MfaEvent::RecoveryCodeUsed { remaining },
+                    event_id,
+                );
             }
-            CodeVerification::EnrollmentCode
-            | CodeVerification::BypassCode { .. }
-            | CodeVerification::Throttled(_)
-            | CodeVerification::LockedOut
-            | CodeVerification::Unavailable => {}
         }
+        CodeVerification::Invalid | CodeVerification::ClockSkew(_) => {
+            factors.notify_failed_attempts(build_notification(
+                context,
+                user,
+                attributes,
+                MfaEvent::FailedAttempts,
+            ));
+        }
+        CodeVerification::EnrollmentCode
+        | CodeVerification::BypassCode { .. }
+        | CodeVerification::Throttled(_)
+        | CodeVerification::LockedOut
+        | CodeVerification::Unavailable => {}
     }
+}
 
-    fn build_notification(
-        &self,
-        user: &UserName,
-        attributes: &Attributes,
-        event: MfaEvent,
-    ) -> MfaNotification {
-        let user_agent = self.headers.get(header::USER_AGENT);
-        let user_agent = user_agent.and_then(|user_agent| user_agent.to_str().ok());
-        MfaNotification {
-            event,
-            user: user.to_owned(),
-            attributes: attributes.to_vec(),
-            origin: Some(NotificationOrigin {
-                address: self.client.client.address,
-                user_agent: user_agent
-                    .unwrap_or_default()
-                    .chars()
-                    .take(MAX_USER_AGENT_CHARS)
-                    .collect(),
-                languages: self.languages().tags(),
-                request_id: self.client.request_id.clone(),
-            }),
-        }
+fn build_notification(
+    context: &RequestContext<'_>,
+    user: &UserName,
+    attributes: &Attributes,
+    event: MfaEvent,
+) -> MfaNotification {
+    let user_agent = context.headers.get(header::USER_AGENT);
+    let user_agent = user_agent.and_then(|user_agent| user_agent.to_str().ok());
+    MfaNotification {
+        event,
+        user: user.to_owned(),
+        attributes: attributes.to_vec(),
+        origin: Some(NotificationOrigin {
+            address: context.client.client.address,
+            user_agent: user_agent
+                .unwrap_or_default()
+                .chars()
+                .take(MAX_USER_AGENT_CHARS)
+                .collect(),
+            languages: context.languages().tags(),
+            request_id: context.client.request_id.clone(),
+        }),
     }
 }

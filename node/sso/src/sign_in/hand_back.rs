@@ -18,14 +18,11 @@ use moka::future::Cache;
 use moka::policy::EvictionPolicy;
 use prometheus::{IntCounter, Registry};
 
-use castor_cluster::tickets::{RetryMode, TicketError};
-use castor_proto::ticket::{TicketId, Tst};
+use castor_cluster::tickets::RetryMode;
 use castor_util::boxed;
 
-use super::request::RequestContext;
-
 const HEADER: &str = "castor-hand-back";
-const DEFER_HEADER: &str = "castor-defer";
+pub(super) const DEFER_HEADER: &str = "castor-defer";
 /// How long a node remembers what happened to a request.
 const NOTE_TTL: Duration = Duration::from_secs(30);
 const MAX_NOTES: u64 = 10_000;
@@ -67,33 +64,19 @@ pub fn retry_mode(headers: &HeaderMap) -> RetryMode {
     requested_status(headers).map_or(RetryMode::Unknown, |_| RetryMode::ByProxy)
 }
 
-impl RequestContext<'_> {
-    /// Consumes the stored state of an unfinished login or form. Returns `None` if the user has to
-    /// start again.
-    ///
-    /// The nodes that store the state may be down for longer than its lifetime. If the proxy will
-    /// not retry, an undecided state is therefore treated as expired. That grants nothing and ends
-    /// no session.
-    ///
-    /// # Errors
-    /// Returns [`TicketError::Unavailable`] if the reverse proxy should try another node.
-    pub async fn take_state(
-        &self,
-        id: &TicketId,
-        claimant: &str,
-    ) -> Result<Option<Tst>, TicketError> {
-        match self.sso.tickets.take_state(id, claimant).await {
-            Err(TicketError::Unavailable) if self.retry() != RetryMode::ByProxy => Ok(None),
-            result => result,
-        }
-    }
+/// What this node remembers about one request, across the attempts of the proxy.
+#[derive(Clone, Copy)]
+pub(super) struct RequestNotes<'a> {
+    pub(super) hand_back: &'a HandBack,
+    pub(super) request_id: &'a str,
+}
 
+impl RequestNotes<'_> {
     /// Returns whether a dependency has failed for this request on this node, possibly in an
     /// earlier attempt of the proxy.
     pub(super) fn has_failed(&self, dependency: ExternalDependency) -> bool {
-        self.sso
-            .hand_back
-            .has_note(&self.client.request_id, RequestNote::Failed(dependency))
+        self.hand_back
+            .has_note(self.request_id, RequestNote::Failed(dependency))
     }
 
     /// Keeps this node from calling a dependency again for this request.
@@ -101,24 +84,16 @@ impl RequestContext<'_> {
         self.add_note(RequestNote::Failed(dependency)).await;
     }
 
-    /// Requests a longer timeout from the proxy if the hook needs one. If this returns true,
-    /// respond with 503 and change nothing.
-    pub(super) async fn defer_for_hook(&self) -> bool {
-        let defers = self.headers.contains_key(DEFER_HEADER)
-            && self.retry() == RetryMode::ByProxy
-            && self.sso.config.load().hook.url.is_some();
-        if defers {
-            self.add_note(RequestNote::Deferred).await;
-        }
-        defers
+    /// Makes the response ask the proxy for a longer timeout.
+    pub(super) async fn defer(&self) {
+        self.add_note(RequestNote::Deferred).await;
     }
 
     /// Returns whether the proxy will repeat this request with a longer timeout, so that the
     /// refusal is not final.
     pub(super) fn is_deferred(&self) -> bool {
-        self.sso
-            .hand_back
-            .has_note(&self.client.request_id, RequestNote::Deferred)
+        self.hand_back
+            .has_note(self.request_id, RequestNote::Deferred)
     }
 
     /// Returns whether the hook failed in an earlier attempt of the proxy. The refusal is then not
@@ -135,15 +110,14 @@ impl RequestContext<'_> {
     pub(super) fn is_audited_elsewhere(&self) -> bool {
         [RequestNote::Deferred, RequestNote::Repeated]
             .into_iter()
-            .any(|note| self.sso.hand_back.has_note(&self.client.request_id, note))
+            .any(|note| self.hand_back.has_note(self.request_id, note))
     }
 
     #[boxed]
     async fn add_note(&self, note: RequestNote) {
-        self.sso
-            .hand_back
+        self.hand_back
             .notes
-            .insert((self.client.request_id.clone(), note), ())
+            .insert((self.request_id.to_owned(), note), ())
             .await;
     }
 }

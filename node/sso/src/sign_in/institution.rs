@@ -2,38 +2,36 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use castor_saml::metadata::{
-    ContactKind, ContactPerson, LocalIdpMetadata, LocalizedStrings, Logo, Organization, SIRTFI,
-};
 use http::{HeaderValue, StatusCode, header};
 
 use super::assets::{CACHE_REVALIDATE, matches_etag};
 use super::request::RequestContext;
 use castor_config::Config;
 use castor_config::federation::{FederationContacts, LocalizedUrl, TextByLanguage};
+use castor_saml::metadata::{
+    ContactKind, ContactPerson, LocalIdpMetadata, LocalizedStrings, Logo, Organization, SIRTFI,
+};
 use castor_web::headers;
 
 const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/samlmetadata+xml");
 
-impl RequestContext<'_> {
-    /// Responds with the metadata, or with 304 if the client's copy is current.
-    pub fn saml_metadata(&self, xml: Vec<u8>) -> Response {
-        let etag = format!("\"{}\"", blake3::hash(&xml).to_hex());
-        let mut response = Response::new(Body::empty());
-        if matches_etag(self.headers, &etag) {
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-        } else {
-            *response.body_mut() = Body::from(xml);
-        }
-        let response_headers = response.headers_mut();
-        headers::add_asset_headers(response_headers, self.client.https);
-        response_headers.insert(header::CONTENT_TYPE, MEDIA_TYPE);
-        response_headers.insert(header::CACHE_CONTROL, CACHE_REVALIDATE);
-        if let Ok(etag) = HeaderValue::try_from(etag) {
-            response_headers.insert(header::ETAG, etag);
-        }
-        response
+/// Responds with the metadata, or with 304 if the client's copy is current.
+pub fn saml_metadata(context: &RequestContext<'_>, xml: Vec<u8>) -> Response {
+    let etag = format!("\"{}\"", blake3::hash(&xml).to_hex());
+    let mut response = Response::new(Body::empty());
+    if matches_etag(context.headers, &etag) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    } else {
+        *response.body_mut() = Body::from(xml);
     }
+    let response_headers = response.headers_mut();
+    headers::add_asset_headers(response_headers, context.client.https);
+    response_headers.insert(header::CONTENT_TYPE, MEDIA_TYPE);
+    response_headers.insert(header::CACHE_CONTROL, CACHE_REVALIDATE);
+    if let Ok(etag) = HeaderValue::try_from(etag) {
+        response_headers.insert(header::ETAG, etag);
+    }
+    response
 }
 
 /// Builds the institution's part of the metadata from the configuration.

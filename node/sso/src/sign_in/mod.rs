@@ -12,20 +12,26 @@
 //! | `refused_factor` | audit reasons for rejected second factors |
 //! | `factor_mail` | email notifications about second factors |
 //! | `front_logout` | front-channel logout |
+//! | [`logout_page`] | the outcome of a logout, and its page |
+//! | [`idp`] | what login and logout at an external IdP share |
+//! | `idp_logout` | the logout request to an external IdP |
 //! | `institution` | the institution's details in SAML metadata |
 //! | [`sites`] | the console and the account page as services |
 //! | [`assets`] | style sheets and images |
 
 pub mod assets;
 mod credentials;
-mod factor_mail;
+pub mod factor_mail;
 pub mod front_logout;
 pub mod gate;
 pub mod hand_back;
+pub mod idp;
+mod idp_logout;
 pub mod in_flight;
 pub mod institution;
 pub mod login;
 pub mod logout;
+pub mod logout_page;
 pub mod pending;
 mod refused_factor;
 pub mod request;
@@ -181,7 +187,7 @@ impl Sso {
     #[must_use]
     pub fn with_factors(mut self, factors: Option<MfaManager>) -> Self {
         let mfa_features = [
-            login::attempt::SEALED_ATTEMPT_FEATURE,
+            login::SEALED_ATTEMPT_FEATURE,
             tokens::HARDWARE_TOKENS_FEATURE,
         ];
         let mfa_features = factors.iter().flat_map(|_| mfa_features);
@@ -194,9 +200,9 @@ impl Sso {
             gate::HOOK_FEATURE,
             consents::CONSENT_FEATURE,
             consents::NOTICE_FEATURE,
-            login::upstream::UPSTREAM_FEATURE,
-            login::passkey::PASSKEYS_FEATURE,
-            login::challenge::CHALLENGE_DECIDERS_FEATURE,
+            idp::UPSTREAM_FEATURE,
+            login::PASSKEYS_FEATURE,
+            login::CHALLENGE_DECIDERS_FEATURE,
         ];
         let features: Vec<&str> = mfa_features.chain(base_features).collect();
         self.tickets.announce_formats(&features);

@@ -15,9 +15,10 @@ use moka::policy::EvictionPolicy;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 use tokio::sync::Mutex;
 
+use super::Sso;
 use super::request::RequestContext;
 use castor_cluster::peer_query::PeerQueries;
-use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, TicketError};
+use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, RetryMode, TicketError, Tickets};
 use castor_util::boxed;
 use castor_util::clock::Rng;
 
@@ -145,102 +146,6 @@ impl PendingLogins {
     }
 }
 
-impl RequestContext<'_> {
-    /// Stores the state of a user's login, and returns its id. The caller checks `deadline` again when it takes the state.
-    #[boxed]
-    pub(super) async fn store_pending(
-        &self,
-        kind: PendingKind,
-        user: &str,
-        text: String,
-        deadline: WallMs,
-    ) -> Result<String, TicketError> {
-        let (pending, tickets) = (&self.sso.pending, &self.sso.tickets);
-        let now = tickets.now();
-        // Never zero, so that storing succeeds and the next request reports the expiry.
-        let lifetime_ms = deadline.saturating_sub(now).max(1_000);
-        let states = pending
-            .users
-            .entry_by_ref(user)
-            .or_default()
-            .await
-            .into_value();
-        if states
-            .lock()
-            .await
-            .reserve_ticket(text.len(), now..now + lifetime_ms)
-        {
-            match tickets
-                .store_state(
-                    kind.to_ticket(text.clone()),
-                    Duration::from_millis(lifetime_ms),
-                )
-                .await
-            {
-                // Otherwise a user with many attributes could never log in.
-                Err(TicketError::TooLarge) => {}
-                result => return Ok(result?.as_str().to_owned()),
-            }
-        }
-        let id = format!("{LOCAL_PREFIX}{}", hex::encode(self.sso.rng.bytes::<16>()));
-        pending
-            .store_locally(
-                &mut states.lock().await.local,
-                &kind.to_local_key(&id),
-                text,
-            )
-            .await;
-        Ok(id)
-    }
-
-    /// Consumes a stored state, like [`Self::take_state`].
-    #[boxed]
-    pub(super) async fn take_pending(
-        &self,
-        kind: PendingKind,
-        id: &str,
-    ) -> Result<Option<String>, TicketError> {
-        if id
-            .strip_prefix(LOCAL_PREFIX)
-            .is_some_and(|digits| digits.len() == 32)
-        {
-            return Ok(self.sso.pending.take_local(kind.to_local_key(id)).await);
-        }
-        let Ok(id) = TicketId::parse(id) else {
-            return Ok(None);
-        };
-        let claimant = match kind {
-            PendingKind::Factor => "",
-            // Only a request that a proxy sends again has the same id, and gets the state a second time.
-            PendingKind::Interrupt => &self.client.request_id,
-        };
-        let state = self
-            .take_state(&id, claimant)
-            .await?
-            .filter(|state| state.subject == kind.subject());
-        Ok(state
-            .and_then(|state| state.properties.into_iter().next())
-            .map(|(_, text)| text))
-    }
-
-    /// Returns a witness for a sealed login, which could otherwise outlive its revocation. This
-    /// costs one write per hour.
-    #[boxed]
-    pub(super) async fn renew_witness(&self) -> Option<RestartWitness> {
-        let (witness, tickets) = (self.sso.pending.witness, &self.sso.tickets);
-        let written_at = tickets.read_marker(witness.marker());
-        if written_at.is_none_or(|time| time + MARKER_LIFETIME_MS / 2 < tickets.now()) {
-            tickets.advance_marker(witness.marker()).await.ok()?;
-        }
-        Some(witness)
-    }
-
-    /// Returns whether the cluster has kept its state since the witness was written.
-    pub(super) fn has_witness(&self, witness: RestartWitness) -> bool {
-        self.sso.tickets.read_marker(witness.marker()).is_some()
-    }
-}
-
 impl RestartWitness {
     fn marker(self) -> Marker {
         Marker::new("witness", &self.0.to_le_bytes())
@@ -290,5 +195,118 @@ impl<T> Quota<T> {
     fn has_room(&self, bytes: usize) -> bool {
         let used: usize = self.0.iter().map(|(_, bytes)| bytes).sum();
         self.0.len() < MAX_STATES_PER_USER && used + bytes <= MAX_BYTES_PER_USER
+    }
+}
+
+/// Stores the state of a user's login, and returns its id. The caller checks `deadline` again when it takes the state.
+#[boxed]
+pub(super) async fn store_pending(
+    sso: &Sso,
+    kind: PendingKind,
+    user: &str,
+    text: String,
+    deadline: WallMs,
+) -> Result<String, TicketError> {
+    let (pending, tickets) = (&sso.pending, &sso.tickets);
+    let now = tickets.now();
+    // Never zero, so that storing succeeds and the next request reports the expiry.
+    let lifetime_ms = deadline.saturating_sub(now).max(1_000);
+    let states = pending
+        .users
+        .entry_by_ref(user)
+        .or_default()
+        .await
+        .into_value();
+    if states
+        .lock()
+        .await
+        .reserve_ticket(text.len(), now..now + lifetime_ms)
+    {
+        match tickets
+            .store_state(
+                kind.to_ticket(text.clone()),
+                Duration::from_millis(lifetime_ms),
+            )
+            .await
+        {
+            // Otherwise a user with many attributes could never log in.
+            Err(TicketError::TooLarge) => {}
+            result => return Ok(result?.as_str().to_owned()),
+        }
+    }
+    let id = format!("{LOCAL_PREFIX}{}", hex::encode(sso.rng.bytes::<16>()));
+    pending
+        .store_locally(
+            &mut states.lock().await.local,
+            &kind.to_local_key(&id),
+            text,
+        )
+        .await;
+    Ok(id)
+}
+
+/// Consumes a stored state, like [`take_state`].
+#[boxed]
+pub(super) async fn take_pending(
+    context: &RequestContext<'_>,
+    kind: PendingKind,
+    id: &str,
+) -> Result<Option<String>, TicketError> {
+    if id
+        .strip_prefix(LOCAL_PREFIX)
+        .is_some_and(|digits| digits.len() == 32)
+    {
+        return Ok(context.sso.pending.take_local(kind.to_local_key(id)).await);
+    }
+    let Ok(id) = TicketId::parse(id) else {
+        return Ok(None);
+    };
+    let claimant = match kind {
+        PendingKind::Factor => "",
+        // Only a request that a proxy sends again has the same id, and gets the state a second time.
+        PendingKind::Interrupt => &context.client.request_id,
+    };
+    let state = take_state(context, &id, claimant)
+        .await?
+        .filter(|state| state.subject == kind.subject());
+    Ok(state
+        .and_then(|state| state.properties.into_iter().next())
+        .map(|(_, text)| text))
+}
+
+/// Returns a witness for a sealed login, which could otherwise outlive its revocation. This
+/// costs one write per hour.
+#[boxed]
+pub(super) async fn renew_witness(sso: &Sso) -> Option<RestartWitness> {
+    let (witness, tickets) = (sso.pending.witness, &sso.tickets);
+    let written_at = tickets.read_marker(witness.marker());
+    if written_at.is_none_or(|time| time + MARKER_LIFETIME_MS / 2 < tickets.now()) {
+        tickets.advance_marker(witness.marker()).await.ok()?;
+    }
+    Some(witness)
+}
+
+/// Returns whether the cluster has kept its state since the witness was written.
+pub(super) fn has_witness(tickets: &Tickets, witness: RestartWitness) -> bool {
+    tickets.read_marker(witness.marker()).is_some()
+}
+
+/// Consumes the stored state of an unfinished login or form. Returns `None` if the user has to
+/// start again.
+///
+/// The nodes that store the state may be down for longer than its lifetime. If the proxy will
+/// not retry, an undecided state is therefore treated as expired. That grants nothing and ends
+/// no session.
+///
+/// # Errors
+/// Returns [`TicketError::Unavailable`] if the reverse proxy should try another node.
+pub async fn take_state(
+    context: &RequestContext<'_>,
+    id: &TicketId,
+    claimant: &str,
+) -> Result<Option<Tst>, TicketError> {
+    match context.sso.tickets.take_state(id, claimant).await {
+        Err(TicketError::Unavailable) if context.retry() != RetryMode::ByProxy => Ok(None),
+        result => result,
     }
 }

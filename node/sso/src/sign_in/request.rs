@@ -15,11 +15,12 @@ use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
+use super::Sso;
+use super::hand_back::{self, RequestNotes};
 use super::in_flight::InFlightPermit;
-use super::{Sso, hand_back};
 use castor_audit::{AuditAction, AuditEvent, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::RetryMode;
-use castor_config::types::AccessProtocol;
+use castor_config::types::{AccessProtocol, Cidr};
 use castor_server::Peer;
 use castor_services::RegisteredService;
 use castor_services::access::AccessRequest;
@@ -29,7 +30,6 @@ use castor_web::cookies::{self, SessionCookie};
 use castor_web::form::{Form, FormError};
 use castor_web::headers::{self, CspOptions};
 use castor_web::language::{self, LanguagePreferences, LocaleTag};
-use castor_web::messages;
 use castor_web::origin::{self, FormOrigin};
 use castor_web::pages::{ErrorPageKind, Page};
 use castor_web::paths::{
@@ -38,7 +38,7 @@ use castor_web::paths::{
     REST_TICKETS, REST_USERS, SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO,
     SAML_VALIDATE, SERVICE_VALIDATE, VALIDATE,
 };
-use castor_web::proof;
+use castor_web::{messages, proof};
 
 /// Marks a request whose path differs from the one that the browser sees, so that relative links would be wrong.
 #[derive(Debug, Clone, Copy)]
@@ -494,6 +494,20 @@ impl RequestContext<'_> {
         hand_back::retry_mode(self.headers)
     }
 
+    /// Returns what this node remembers about this request.
+    pub(super) fn notes(&self) -> RequestNotes<'_> {
+        RequestNotes {
+            hand_back: &self.sso.hand_back,
+            request_id: &self.client.request_id,
+        }
+    }
+
+    /// Returns whether the client's address is in one of the networks.
+    pub(super) fn is_from_network(&self, networks: &[Cidr]) -> bool {
+        let address = self.client.client.address;
+        address.is_some_and(|address| networks.iter().any(|network| network.contains(address)))
+    }
+
     /// Reads and opens the session cookie.
     pub fn read_session_cookie(&self) -> SessionCookie {
         let pin = self.cookie_pin();
@@ -557,7 +571,7 @@ impl RequestContext<'_> {
         what: impl Into<String>,
         details: RefusalDetails,
     ) {
-        if self.is_audited_elsewhere() {
+        if self.notes().is_audited_elsewhere() {
             return;
         }
         self.log_reference();

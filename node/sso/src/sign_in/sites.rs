@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::sign_in::request::RequestContext;
+use super::request::RequestContext;
 use castor_config::Config;
 use castor_services::RegisteredService;
 use castor_services::definition::DefinitionReport;
@@ -84,22 +84,25 @@ impl BuiltInSite {
     }
 }
 
-impl RequestContext<'_> {
-    /// Resolves the service URL of a built-in site to its base URL and definition. The location is
-    /// used only for the redirect and is not stored in the session, because it may reveal whom an
-    /// operator searched for.
-    pub fn find_site(&self, url: &ServiceUrl) -> Option<(ServiceUrl, Arc<RegisteredService>)> {
-        let config = self.sso.config.load();
-        let mut sites = [CONSOLE, ACCOUNT].into_iter();
-        let (site, location) = sites.find_map(|site| {
-            let location = site.location(url.as_str())?;
-            (site.is_enabled)(&config).then_some((site, location))
-        })?;
-        let mut service =
-            site.definition(&self.message(site.name), &mut DefinitionReport::default())?;
-        service.redirect_url = Some(format!("{}{}{location}", self.sso.prefix(), site.path));
-        Some((ServiceUrl::parse(site.service).ok()?, Arc::new(service)))
-    }
+/// Resolves the service URL of a built-in site to its base URL and definition. The location is
+/// used only for the redirect and is not stored in the session, because it may reveal whom an
+/// operator searched for.
+pub fn find_site(
+    context: &RequestContext<'_>,
+    url: &ServiceUrl,
+) -> Option<(ServiceUrl, Arc<RegisteredService>)> {
+    let config = context.sso.config.load();
+    let mut sites = [CONSOLE, ACCOUNT].into_iter();
+    let (site, location) = sites.find_map(|site| {
+        let location = site.location(url.as_str())?;
+        (site.is_enabled)(&config).then_some((site, location))
+    })?;
+    let mut service = site.definition(
+        &context.message(site.name),
+        &mut DefinitionReport::default(),
+    )?;
+    service.redirect_url = Some(format!("{}{}{location}", context.sso.prefix(), site.path));
+    Some((ServiceUrl::parse(site.service).ok()?, Arc::new(service)))
 }
 
 #[cfg(test)]

@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use castor_proto::ids::WallMs;
-use castor_user::UserName;
 
-use super::front_logout::LogoutHop;
 use super::gate::{IssuedTicket, TicketDestination};
 use super::request::RequestContext;
 use crate::consents::ConsentRequest;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
+use castor_user::UserName;
 use castor_web::flow::FlowState;
 use castor_web::form::FormError;
 use castor_web::pages::ServiceInfo;
@@ -162,46 +161,54 @@ impl LoginTarget {
     }
 }
 
-impl RequestContext<'_> {
-    /// Returns the display name of a service in a stored notice.
-    pub fn notice_display_name(&self, service: &str) -> Option<String> {
-        let mut protocols = self.sso.protocols.iter();
-        protocols.find_map(|protocol| protocol.display_name(self, service))
-    }
+/// One step of the redirect chain.
+#[derive(Debug, Clone)]
+pub struct LogoutHop {
+    pub url: String,
+    /// The name of the service.
+    pub name: String,
+    /// The fields of the form to post. If empty, the browser is redirected.
+    pub form: Vec<(String, String)>,
+}
 
-    /// Checks that a service is open to this request, regardless of the user.
-    ///
-    /// # Errors
-    /// Returns the refusal, which has already been audited.
-    pub fn check_open(
-        &self,
-        address: &str,
-        service: &RegisteredService,
-    ) -> Result<(), LoginRefusal> {
-        if service.allows_request(&self.access_request()) {
-            return Ok(());
-        }
-        let details = RefusalDetails::new(RefusalReason::Closed, Some(address));
-        self.audit_refusal(
-            AuditAction::ServiceAccessEnforcementTriggered,
-            None,
-            format!("closed: {address}"),
-            details,
-        );
-        let redirect_url = service.access.unauthorized_redirect_url();
-        Err(redirect_url.map_or(LoginRefusal::ServiceNotAllowed, |url| {
-            LoginRefusal::Redirect(url.to_owned())
-        }))
-    }
+/// Returns the display name of a service in a stored notice.
+pub fn notice_display_name(context: &RequestContext<'_>, service: &str) -> Option<String> {
+    let mut protocols = context.sso.protocols.iter();
+    protocols.find_map(|protocol| protocol.display_name(context, service))
+}
 
-    /// Audits that no definition matches a service, and returns the refusal.
-    pub fn refuse_unregistered(&self, address: &str) -> LoginRefusal {
-        self.audit_refusal(
-            AuditAction::ServiceAccessEnforcementTriggered,
-            None,
-            format!("not registered: {address}"),
-            RefusalDetails::new(RefusalReason::NotRegistered, Some(address)),
-        );
-        LoginRefusal::ServiceNotAllowed
+/// Checks that a service is open to this request, regardless of the user.
+///
+/// # Errors
+/// Returns the refusal, which has already been audited.
+pub fn check_open(
+    context: &RequestContext<'_>,
+    address: &str,
+    service: &RegisteredService,
+) -> Result<(), LoginRefusal> {
+    if service.allows_request(&context.access_request()) {
+        return Ok(());
     }
+    let details = RefusalDetails::new(RefusalReason::Closed, Some(address));
+    context.audit_refusal(
+        AuditAction::ServiceAccessEnforcementTriggered,
+        None,
+        format!("closed: {address}"),
+        details,
+    );
+    let redirect_url = service.access.unauthorized_redirect_url();
+    Err(redirect_url.map_or(LoginRefusal::ServiceNotAllowed, |url| {
+        LoginRefusal::Redirect(url.to_owned())
+    }))
+}
+
+/// Audits that no definition matches a service, and returns the refusal.
+pub fn refuse_unregistered(context: &RequestContext<'_>, address: &str) -> LoginRefusal {
+    context.audit_refusal(
+        AuditAction::ServiceAccessEnforcementTriggered,
+        None,
+        format!("not registered: {address}"),
+        RefusalDetails::new(RefusalReason::NotRegistered, Some(address)),
+    );
+    LoginRefusal::ServiceNotAllowed
 }

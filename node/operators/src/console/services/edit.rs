@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::Path;
 use axum::response::Response;
 use castor_documents::DocumentVersion;
+use castor_sso::gate::has_duo;
 use http::StatusCode;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -191,7 +192,7 @@ async fn render_editor(
             connected => state.created_message,
             attributes => attribute_choices(request, &draft.fields.attributes),
             fields => Value::from(Serde(&draft.fields)),
-            factors => factor::available_choices(request.context().has_duo(), &draft.fields.factor),
+            factors => factor::available_choices(has_duo(&request.site.sso.config.load()), &draft.fields.factor),
             is_text => draft.text.is_some(),
             text,
             mistakes => Value::from(Serde(&mistakes)),

@@ -5,14 +5,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Denial;
+use crate::factors::RecordOwnership;
 use crate::sign_in::Sso;
 use crate::sign_in::hand_back::ExternalDependency;
 use crate::sign_in::request::RequestContext;
 use castor_authn::{AccountState, ActiveAccount};
 use castor_cluster::tickets::Session;
 use castor_services::rules;
-use castor_user::attributes;
-use castor_user::{AccountId, UnknownAttribute, UnknownCause, User};
+use castor_user::{AccountId, UnknownAttribute, UnknownCause, User, attributes};
+use castor_util::boxed;
 
 /// How long to wait for a source if the request can proceed without it.
 pub(super) const OPTIONAL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,7 +74,7 @@ pub(super) async fn check_account(
     user: &User,
     handler: &str,
 ) -> Result<Option<ActiveAccount>, Denial> {
-    if context.has_failed(ExternalDependency::Account) {
+    if context.notes().has_failed(ExternalDependency::Account) {
         return Err(Denial::SourceDown);
     }
     match context.sso.authn.account_state(&user.name, handler).await {
@@ -83,7 +84,10 @@ pub(super) async fn check_account(
         },
         AccountState::Inactive(rejection) => Err(Denial::AccountEnded(rejection)),
         AccountState::Unavailable => {
-            context.record_failure(ExternalDependency::Account).await;
+            context
+                .notes()
+                .record_failure(ExternalDependency::Account)
+                .await;
             Err(Denial::SourceDown)
         }
         AccountState::LookupUnsupported => Ok(None),
@@ -128,7 +132,10 @@ async fn load_account(
     }
     let account = context.sso.authn.add_attributes(account).await;
     if account.is_none() {
-        context.record_failure(ExternalDependency::Account).await;
+        context
+            .notes()
+            .record_failure(ExternalDependency::Account)
+            .await;
     }
     account.map(Some).ok_or(Denial::SourceDown)
 }
@@ -149,13 +156,42 @@ fn has_unavailable_source(account: &ActiveAccount) -> bool {
         .any(|source| !source.is_truncated)
 }
 
-impl RequestContext<'_> {
-    /// Returns the account id of a user. The source is queried only if the login did not record
-    /// one.
-    pub async fn identify(&self, user: &User) -> AccountId {
-        match user.login.account_id.id() {
-            Some(id) => AccountId::Known(id.to_owned()),
-            None => self.sso.authn.account_id(&user.name).await,
-        }
+/// Returns the account id of a user. The source is queried only if the login did not record
+/// one.
+pub async fn identify(sso: &Sso, user: &User) -> AccountId {
+    match user.login.account_id.id() {
+        Some(id) => AccountId::Known(id.to_owned()),
+        None => sso.authn.account_id(&user.name).await,
     }
+}
+
+/// Returns whether the record under the session's user name belongs to its account.
+#[boxed]
+pub async fn owns_mfa_record(sso: &Sso, session: &Session) -> bool {
+    let tgt = &session.tgt;
+    mfa_ownership(sso, &tgt.principal, &tgt.handler).await == RecordOwnership::Own
+}
+
+#[boxed]
+pub(in crate::sign_in) async fn mfa_ownership(
+    sso: &Sso,
+    user: &User,
+    handler: &str,
+) -> RecordOwnership {
+    let Some(factors) = &sso.factors else {
+        return RecordOwnership::Own;
+    };
+    let account_id = identify(sso, user).await;
+    factors
+        .check_ownership(&sso.authn, &user.name, handler, &account_id)
+        .await
+}
+
+/// Returns whether the record may belong to a user whose name differs only in case.
+pub(in crate::sign_in) fn may_share_record(sso: &Sso, user: &User) -> bool {
+    let record = sso
+        .factors
+        .as_ref()
+        .and_then(|factors| factors.load_record(&user.name).ok());
+    record.is_some_and(|record| record.may_have_name_conflict(&user.name))
 }

@@ -5,14 +5,17 @@ use std::sync::Arc;
 
 use castor_proto::ticket::TicketId;
 
+use super::account::mfa_ownership;
 use super::authorize::{AuthorizationPurpose, authorize, check_access};
-use super::hook::{HookCall, HookStop, has_missed_hook, next_hook_event, run_hook};
+use super::hook::{HookCall, HookStop, defer_for_hook, has_missed_hook, next_hook_event, run_hook};
+use super::mfa::{is_exempt, is_mfa_protected, mark_exemption, missing_factors};
 use super::{
     Authorized, Denial, LoginStart, NewSession, TicketDestination, create_session,
     take_first_ticket,
 };
 use crate::factors::{CodeVerification, RecordOwnership};
-use crate::sign_in::credentials::CredentialResult;
+use crate::sign_in::credentials::{CredentialResult, verify_credentials};
+use crate::sign_in::factor_mail::notify_code_result;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
 use castor_audit::{AuditAction, RefusalDetails};
@@ -86,29 +89,27 @@ pub async fn authenticate_api_client<'a>(
         service,
     } = credentials;
     // Defer first, so that the password is checked only once.
-    if context.defer_for_hook().await {
+    if defer_for_hook(context).await {
         return Err(ApiLoginError::Unavailable);
     }
-    let (mut principal, handler, start) = match context
-        .verify_credentials(username, password, service)
-        .await
-    {
-        CredentialResult::Accepted {
-            principal,
-            handler,
-            start,
-            ..
-        } => (principal, handler, start),
-        CredentialResult::Rejected | CredentialResult::AccountUnusable { .. } => {
-            return Err(ApiLoginError::Rejected);
-        }
-        CredentialResult::Missing => return Err(ApiLoginError::Missing),
-        CredentialResult::Throttled(throttled) => {
-            return Err(ApiLoginError::PasswordThrottled(throttled.seconds));
-        }
-        CredentialResult::Unavailable => return Err(ApiLoginError::Unavailable),
-    };
-    let ownership = context.mfa_ownership(&principal, handler).await;
+    let (mut principal, handler, start) =
+        match verify_credentials(context, username, password, service).await {
+            CredentialResult::Accepted {
+                principal,
+                handler,
+                start,
+                ..
+            } => (principal, handler, start),
+            CredentialResult::Rejected | CredentialResult::AccountUnusable { .. } => {
+                return Err(ApiLoginError::Rejected);
+            }
+            CredentialResult::Missing => return Err(ApiLoginError::Missing),
+            CredentialResult::Throttled(throttled) => {
+                return Err(ApiLoginError::PasswordThrottled(throttled.seconds));
+            }
+            CredentialResult::Unavailable => return Err(ApiLoginError::Unavailable),
+        };
+    let ownership = mfa_ownership(context.sso, &principal, handler).await;
     match (ownership, code) {
         // The factors are still under an earlier user name, so the rules would not see them.
         (RecordOwnership::MovePending, _) | (RecordOwnership::Unknown, Some(_)) => {
@@ -122,7 +123,7 @@ pub async fn authenticate_api_client<'a>(
         (_, None) => {}
     }
     run_login_hook(context, &mut principal, handler, service).await?;
-    context.mark_exemption(&mut principal);
+    mark_exemption(context, &mut principal);
     Ok(ApiLogin {
         principal,
         handler,
@@ -174,7 +175,14 @@ async fn verify_code(
         context.audit(action, user_name, note);
     }
     let verification = outcome.verification;
-    context.notify_code_result(&record, &user.attributes, code, verification, request_id);
+    notify_code_result(
+        context,
+        &record,
+        &user.attributes,
+        code,
+        verification,
+        request_id,
+    );
     let error = match verification {
         CodeVerification::Valid => {
             context.audit(
@@ -286,10 +294,10 @@ impl ApiLogin {
     pub fn into_profile(self, context: &RequestContext<'_>) -> Result<UserProfile, Denial> {
         let mut user = self.principal;
         let has_unused_factor = self.ownership != RecordOwnership::OtherUser
-            && context.is_mfa_protected(&user.name)
+            && is_mfa_protected(context.sso, &user.name)
             && !user.login.has_verified_factor();
-        if has_unused_factor && !context.is_exempt()
-            || !context.missing_factors(None, &user).is_empty()
+        if has_unused_factor && !is_exempt(context)
+            || !missing_factors(context, None, &user).is_empty()
         {
             let denial = Denial::FactorMissing(vec![Factor::Totp]);
             context.audit_refusal(

@@ -8,7 +8,7 @@ use castor_proto::ticket::TicketKey;
 
 use super::Denial;
 use super::hook::has_missed_hook;
-use super::mfa::expire_factors;
+use super::mfa::{expire_factors, missing_factors, principal_for_request};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
@@ -92,7 +92,7 @@ pub(super) fn authorize<'a>(
             expire_factors(context, &mut session, now);
             check(
                 &session,
-                &context.principal_for_request(&session.tgt.principal),
+                &principal_for_request(context, &session.tgt.principal),
             )?;
         }
         // The client address is the service's, so the exemptions from the time of issue apply.
@@ -130,7 +130,7 @@ pub(super) fn check_access(
             });
         }
     }
-    let missing = context.missing_factors(Some(service), user);
+    let missing = missing_factors(context, Some(service), user);
     if missing.is_empty() {
         Ok(())
     } else {

@@ -10,8 +10,8 @@ use super::account::{OPTIONAL_CHECK_TIMEOUT, check_account};
 use super::authorize::check_access;
 use super::mfa::factor_time;
 use super::{Denial, LoginStart, TicketDestination, next_hook_event};
-use crate::sign_in::request::RequestContext;
-use crate::slo::{SessionEnd, SessionEndReason, SingleLogout};
+use crate::sign_in::request::{ClientInfo, RequestContext};
+use crate::slo::{LogoutOrigin, SessionEnd, SessionEndReason, SingleLogout};
 use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_cluster::tickets::{
     PreviousSession, Session, SessionLimitTrigger, SessionStart, TicketError, Tickets,
@@ -199,7 +199,7 @@ pub(in crate::sign_in) async fn end_other_session(
                 principal: Some(session.tgt.principal),
                 visited: ended.visited,
                 partial: ended.unacknowledged > 0,
-                ..context.session_end(&session.id, reason)
+                ..session_end(context.client, &session.id, reason)
             });
         }
         Err(error) => tracing::warn!(%error, "a session could not be ended"),
@@ -311,7 +311,7 @@ pub(super) async fn enforce_session_limit(
     let evictions = excess.into_iter().map(|other| {
         let end = SessionEnd {
             principal: Some(other.tgt.principal.clone()),
-            ..context.session_end(&other.id, SessionEndReason::Limit)
+            ..session_end(context.client, &other.id, SessionEndReason::Limit)
         };
         (other, end)
     });
@@ -372,5 +372,27 @@ impl SessionEvictor {
             client: end.origin.client,
             request: end.origin.request.clone(),
         });
+    }
+}
+
+/// Describes the end of a session by this request. The caller adds the visited services.
+pub(in crate::sign_in) fn session_end(
+    client: &ClientInfo,
+    id: &TicketId,
+    reason: SessionEndReason,
+) -> SessionEnd {
+    SessionEnd {
+        key: id.key(),
+        masked: id.masked(),
+        principal: None,
+        visited: Vec::new(),
+        partial: false,
+        reason,
+        origin: LogoutOrigin {
+            actor: None,
+            client: client.client.address,
+            request: Some(client.request_id.clone()),
+        },
+        requester: None,
     }
 }

@@ -7,11 +7,12 @@ use castor_proto::ticket::TicketKind;
 use http::header::ACCEPT_LANGUAGE;
 use prometheus::{IntCounterVec, Opts, Registry};
 
+use super::mfa::missing_factors;
 use super::{Denial, TicketDestination, fit_into_session};
-use crate::sign_in::hand_back::ExternalDependency;
+use crate::sign_in::hand_back::{DEFER_HEADER, ExternalDependency};
 use crate::sign_in::request::RequestContext;
 use castor_audit::AuditAction;
-use castor_cluster::tickets::Session;
+use castor_cluster::tickets::{RetryMode, Session};
 use castor_services::RegisteredService;
 use castor_upstream::hook::{
     self, HookEvent, HookRequest, HookVerdict, Interrupt, ResumedInterrupt,
@@ -224,7 +225,7 @@ pub(super) async fn check_first_ticket(
     apply_verdict(context, &mut user, call).await?;
     let login = &user.login;
     let is_required = login.is_mfa_required_by_hook(call.service.map(|service| service.id));
-    if is_required && !context.missing_factors(call.service, &user).is_empty() {
+    if is_required && !missing_factors(context, call.service, &user).is_empty() {
         Err(HookStop::FactorRequired)
     } else {
         Ok(())
@@ -237,7 +238,7 @@ async fn apply_verdict<'a>(
     user: &'a mut User,
     call: HookCall<'a>,
 ) -> Result<(), HookStop> {
-    if context.repeats_hook_failure().await || context.defer_for_hook().await {
+    if context.notes().repeats_hook_failure().await || defer_for_hook(context).await {
         return Err(HookStop::Failed(
             "not called in this attempt of the reverse proxy".to_owned(),
         ));
@@ -252,10 +253,14 @@ async fn apply_verdict<'a>(
         Ok(HookVerdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
         Err(error) => {
             if !config.hook.optional {
-                context.record_failure(ExternalDependency::Hook).await;
+                context
+                    .notes()
+                    .record_failure(ExternalDependency::Hook)
+                    .await;
                 return Err(HookStop::Failed(error.to_string()));
             }
             context
+                .notes()
                 .record_failure(ExternalDependency::OptionalHook)
                 .await;
             let message = format!("continued without the optional login hook: {error}");
@@ -291,7 +296,7 @@ async fn call_hook(
     user: &User,
     call: HookCall<'_>,
 ) -> Result<HookVerdict, HookCallError> {
-    if context.has_failed(ExternalDependency::OptionalHook) {
+    if context.notes().has_failed(ExternalDependency::OptionalHook) {
         return Err(HookCallError::AlreadyFailed);
     }
     let (sso, config) = (context.sso, context.sso.config.load_full());
@@ -324,4 +329,16 @@ async fn call_hook(
         tracing::warn!(%error, "the login hook has failed");
     }
     verdict.map_err(HookCallError::Failed)
+}
+
+/// Requests a longer timeout from the proxy if the hook needs one. If this returns true,
+/// respond with 503 and change nothing.
+pub(in crate::sign_in) async fn defer_for_hook(context: &RequestContext<'_>) -> bool {
+    let defers = context.headers.contains_key(DEFER_HEADER)
+        && context.retry() == RetryMode::ByProxy
+        && context.sso.config.load().hook.url.is_some();
+    if defers {
+        context.notes().defer().await;
+    }
+    defers
 }

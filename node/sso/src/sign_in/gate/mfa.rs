@@ -1,6 +1,6 @@
 //! Decides who needs a second factor, and when a factor expires.
 //!
-//! An exemption applies only to its network or protocol. [`RequestContext::principal_for_request`]
+//! An exemption applies only to its network or protocol. [`principal_for_request`]
 //! removes it from other requests.
 
 use std::borrow::Cow;
@@ -10,9 +10,10 @@ use castor_proto::ids::WallMs;
 use super::GATE_FEATURE;
 use crate::factors::record::MAX_LOGIN_AGE_MS;
 use crate::factors::tokens;
+use crate::sign_in::Sso;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
-use castor_config::types::Cidr;
+use castor_config::Config;
 use castor_services::RegisteredService;
 use castor_services::duo::DuoOutageMode;
 use castor_services::factor_policy::{
@@ -77,166 +78,157 @@ pub(super) fn expire_factors(
     }
 }
 
-impl RequestContext<'_> {
-    /// Returns the factors of which the user still has to verify one, for a service or for a login
-    /// without a service.
-    pub(in crate::sign_in) fn missing_factors(
-        &self,
-        service: Option<&RegisteredService>,
-        principal: &User,
-    ) -> Vec<Factor> {
-        let default_policy = FactorPolicy::default();
-        let policy = service.map_or(&default_policy, |service| &service.factors);
-        let config = self.sso.config.load();
-        let facts = MfaContext {
-            now: self.arrival_date(),
-            is_exempt_network: principal.login.is_mfa_exempt,
-            protocol: self
-                .client
-                .api_protocol
-                .or(service.and_then(RegisteredService::login_protocol)),
-        };
-        let mut rule = evaluate_global_rule(&config.factors, principal, &facts);
-        // An older node would take unknown attributes for absent ones, and skip an MFA trigger.
-        let may_be_misread = || {
-            principal.attributes.has_source_outage()
-                && !self.sso.tickets.all_support_format(GATE_FEATURE)
-        };
-        if (policy.require_if_enrolled || may_be_misread())
-            && self.is_mfa_protected(&principal.name)
-        {
-            rule = MfaReason::GlobalRule;
-        }
-        let MfaRequirement {
-            factors: mut required,
-            reason,
-        } = policy.evaluate(principal, rule);
-        if required.is_empty()
-            && principal
-                .login
-                .is_mfa_required_by_hook(service.map(|service| service.id))
-        {
-            required = Factor::ALL.to_vec();
-        }
-        // *Security*: an attacker with the password could enroll at Duo in place of a user who
-        // never has. Only a service definition may accept that risk, because any client can set
-        // `authn_method`.
-        let duo = &config.factors.duo;
-        let distrusts_duo =
-            service.is_some_and(is_site) || (duo.is_enabled() && duo.self_enrolment);
-        if required.contains(&Factor::Duo)
-            && distrusts_duo
-            && reason != MfaReason::Definition
-            && self.is_mfa_protected(&principal.name)
-        {
-            required = without_duo(&required);
-        }
-        let is_waived = required.contains(&Factor::Duo)
-            && service.is_some_and(|service| principal.login.has_duo_waiver(service.id))
-            && self.duo_fails_open(service);
-        if is_waived || is_satisfied(principal, &required, policy) {
-            Vec::new()
-        } else {
-            required
-        }
+/// Returns the factors of which the user still has to verify one, for a service or for a login
+/// without a service.
+pub(in crate::sign_in) fn missing_factors(
+    context: &RequestContext<'_>,
+    service: Option<&RegisteredService>,
+    principal: &User,
+) -> Vec<Factor> {
+    let default_policy = FactorPolicy::default();
+    let policy = service.map_or(&default_policy, |service| &service.factors);
+    let config = context.sso.config.load();
+    let facts = MfaContext {
+        now: context.arrival_date(),
+        is_exempt_network: principal.login.is_mfa_exempt,
+        protocol: context
+            .client
+            .api_protocol
+            .or(service.and_then(RegisteredService::login_protocol)),
+    };
+    let mut rule = evaluate_global_rule(&config.factors, principal, &facts);
+    // An older node would take unknown attributes for absent ones, and skip an MFA trigger.
+    let may_be_misread = || {
+        principal.attributes.has_source_outage()
+            && !context.sso.tickets.all_support_format(GATE_FEATURE)
+    };
+    if (policy.require_if_enrolled || may_be_misread())
+        && is_mfa_protected(context.sso, &principal.name)
+    {
+        rule = MfaReason::GlobalRule;
     }
+    let MfaRequirement {
+        factors: mut required,
+        reason,
+    } = policy.evaluate(principal, rule);
+    if required.is_empty()
+        && principal
+            .login
+            .is_mfa_required_by_hook(service.map(|service| service.id))
+    {
+        required = Factor::ALL.to_vec();
+    }
+    // *Security*: an attacker with the password could enroll at Duo in place of a user who
+    // never has. Only a service definition may accept that risk, because any client can set
+    // `authn_method`.
+    let duo = &config.factors.duo;
+    let distrusts_duo = service.is_some_and(is_site) || (duo.is_enabled() && duo.self_enrolment);
+    if required.contains(&Factor::Duo)
+        && distrusts_duo
+        && reason != MfaReason::Definition
+        && is_mfa_protected(context.sso, &principal.name)
+    {
+        required = without_duo(&required);
+    }
+    let is_waived = required.contains(&Factor::Duo)
+        && service.is_some_and(|service| principal.login.has_duo_waiver(service.id))
+        && duo_fails_open(&context.sso.config.load(), service);
+    if is_waived || is_satisfied(principal, &required, policy) {
+        Vec::new()
+    } else {
+        required
+    }
+}
 
-    /// Returns the factors that an `authn_method` value requests. An unknown value accepts any
-    /// factor, which is safer than none. The service is informed which one was used.
-    pub(in crate::sign_in) fn requested_factors(&self, id: &str) -> Vec<Factor> {
-        let duo = &self.sso.config.load().factors.duo;
-        match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
-            Some(factor) if factor != Factor::Duo || duo.is_enabled() => vec![factor],
-            _ => Factor::ALL.to_vec(),
-        }
+/// Returns the factors that an `authn_method` value requests. An unknown value accepts any
+/// factor, which is safer than none. The service is informed which one was used.
+pub(in crate::sign_in) fn requested_factors(config: &Config, id: &str) -> Vec<Factor> {
+    let duo = &config.factors.duo;
+    match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
+        Some(factor) if factor != Factor::Duo || duo.is_enabled() => vec![factor],
+        _ => Factor::ALL.to_vec(),
     }
+}
 
-    /// Returns whether Duo is configured.
-    pub fn has_duo(&self) -> bool {
-        self.sso.config.load().factors.duo.is_enabled()
-    }
+/// Returns whether Duo is configured.
+pub fn has_duo(config: &Config) -> bool {
+    config.factors.duo.is_enabled()
+}
 
-    /// Returns whether the failure mode allows a login while Duo is down. It never does for
-    /// Castor's own sites, or if the service insists on a verified factor.
-    pub(in crate::sign_in) fn duo_fails_open(&self, service: Option<&RegisteredService>) -> bool {
-        let default_policy = FactorPolicy::default();
-        let policy = service.map_or(&default_policy, |service| &service.factors);
-        let mode = policy
-            .duo
-            .effective_failure_mode(&self.sso.config.load().factors.duo);
-        matches!(mode, DuoOutageMode::Open | DuoOutageMode::Phantom)
-            && !service.is_some_and(is_site)
-            && !policy.asserts_mfa
-    }
+/// Returns whether the failure mode allows a login while Duo is down. It never does for
+/// Castor's own sites, or if the service insists on a verified factor.
+pub(in crate::sign_in) fn duo_fails_open(
+    config: &Config,
+    service: Option<&RegisteredService>,
+) -> bool {
+    let default_policy = FactorPolicy::default();
+    let policy = service.map_or(&default_policy, |service| &service.factors);
+    let mode = policy.duo.effective_failure_mode(&config.factors.duo);
+    matches!(mode, DuoOutageMode::Open | DuoOutageMode::Phantom)
+        && !service.is_some_and(is_site)
+        && !policy.asserts_mfa
+}
 
-    /// Returns whether the user has a factor or an enrollment code.
-    pub(in crate::sign_in) fn is_mfa_protected(&self, user: &UserName) -> bool {
-        let factors = self.sso.factors.as_ref();
-        factors.is_some_and(|factors| factors.is_protected(user))
-    }
+/// Returns whether the user has a factor or an enrollment code.
+pub(in crate::sign_in) fn is_mfa_protected(sso: &Sso, user: &UserName) -> bool {
+    let factors = sso.factors.as_ref();
+    factors.is_some_and(|factors| factors.is_protected(user))
+}
 
-    /// Records whether the login is exempt from `factors.demanded_of`.
-    pub(in crate::sign_in) fn mark_exemption(&self, user: &mut User) {
-        let is_exempt = self.is_exempt()
-            && is_listed_or_wildcard(&self.sso.config.load().factors.demanded_of, user)
-                .is_possible();
-        user.login.is_mfa_exempt = is_exempt;
-    }
+/// Records whether the login is exempt from `factors.demanded_of`.
+pub(in crate::sign_in) fn mark_exemption(context: &RequestContext<'_>, user: &mut User) {
+    let is_exempt = is_exempt(context)
+        && is_listed_or_wildcard(&context.sso.config.load().factors.demanded_of, user)
+            .is_possible();
+    user.login.is_mfa_exempt = is_exempt;
+}
 
-    /// Returns the principal without the exemptions and Duo waivers that do not apply to this
-    /// request.
-    pub(in crate::sign_in) fn principal_for_request<'p>(
-        &self,
-        principal: &'p User,
-    ) -> Cow<'p, User> {
-        let (login, mut user) = (&principal.login, Cow::Borrowed(principal));
-        // Waivers expire, because Duo may have recovered.
-        let cutoff = || self.sso.tickets.now().saturating_sub(MAX_LOGIN_AGE_MS);
-        if login.duo_waivers().any(|(_, time)| time < cutoff()) {
-            user.to_mut().login.expire_duo_waivers(cutoff());
-        }
-        if login.is_mfa_exempt && !self.is_exempt() {
-            user.to_mut().login.is_mfa_exempt = false;
-        }
-        user
+/// Returns the principal without the exemptions and Duo waivers that do not apply to this
+/// request.
+pub(in crate::sign_in) fn principal_for_request<'p>(
+    context: &RequestContext<'_>,
+    principal: &'p User,
+) -> Cow<'p, User> {
+    let (login, mut user) = (&principal.login, Cow::Borrowed(principal));
+    // Waivers expire, because Duo may have recovered.
+    let cutoff = || context.sso.tickets.now().saturating_sub(MAX_LOGIN_AGE_MS);
+    if login.duo_waivers().any(|(_, time)| time < cutoff()) {
+        user.to_mut().login.expire_duo_waivers(cutoff());
     }
+    if login.is_mfa_exempt && !is_exempt(context) {
+        user.to_mut().login.is_mfa_exempt = false;
+    }
+    user
+}
 
-    /// Returns whether this client's network allows enrollment with only a password.
-    pub fn may_enroll(&self) -> bool {
-        let config = self.sso.config.load();
-        let networks = &config.factors.setup_networks;
-        networks.is_empty() || self.is_from_network(networks)
-    }
+/// Returns whether this client's network allows enrollment with only a password.
+pub fn may_enroll(context: &RequestContext<'_>) -> bool {
+    let config = context.sso.config.load();
+    let networks = &config.factors.setup_networks;
+    networks.is_empty() || context.is_from_network(networks)
+}
 
-    /// Returns the number of whole days until a user without a factor needs one, or `None` if no
-    /// reminder is due.
-    pub(in crate::sign_in) fn days_until_mfa_required(&self, principal: &User) -> Option<u64> {
-        let config = self.sso.config.load();
-        let remaining_ms = config
-            .factors
-            .ms_until_enforced(self.sso.tickets.date_now());
-        // Duo enrolls users itself.
-        let is_affected = remaining_ms > 0
-            && !self.has_duo()
-            && is_listed_or_wildcard(&config.factors.demanded_of, principal).is_certain();
-        let factors = self.sso.factors.as_ref().filter(|_| is_affected)?;
-        (!factors.is_protected(&principal.name)).then_some(remaining_ms / DAY_MS)
-    }
+/// Returns the number of whole days until a user without a factor needs one, or `None` if no
+/// reminder is due.
+pub(in crate::sign_in) fn days_until_mfa_required(sso: &Sso, principal: &User) -> Option<u64> {
+    let config = sso.config.load();
+    let remaining_ms = config.factors.ms_until_enforced(sso.tickets.date_now());
+    // Duo enrolls users itself.
+    let is_affected = remaining_ms > 0
+        && !has_duo(&sso.config.load())
+        && is_listed_or_wildcard(&config.factors.demanded_of, principal).is_certain();
+    let factors = sso.factors.as_ref().filter(|_| is_affected)?;
+    (!factors.is_protected(&principal.name)).then_some(remaining_ms / DAY_MS)
+}
 
-    /// Returns whether this request comes from an exempt network, or from an API client with an
-    /// exempt protocol. A browser can use several protocols in one session, so its protocol is
-    /// evaluated per service.
-    pub(super) fn is_exempt(&self) -> bool {
-        let rules = &self.sso.config.load().factors;
-        let protocol = self.client.api_protocol.as_ref();
-        self.is_from_network(&rules.exempt_networks)
-            || protocol.is_some_and(|protocol| rules.exempt_protocols.contains(protocol))
-    }
-
-    pub(in crate::sign_in) fn is_from_network(&self, networks: &[Cidr]) -> bool {
-        let address = self.client.client.address;
-        address.is_some_and(|address| networks.iter().any(|network| network.contains(address)))
-    }
+/// Returns whether this request comes from an exempt network, or from an API client with an
+/// exempt protocol. A browser can use several protocols in one session, so its protocol is
+/// evaluated per service.
+pub(super) fn is_exempt(context: &RequestContext<'_>) -> bool {
+    let rules = &context.sso.config.load().factors;
+    let protocol = context.client.api_protocol.as_ref();
+    context.is_from_network(&rules.exempt_networks)
+        || protocol.is_some_and(|protocol| rules.exempt_protocols.contains(protocol))
 }
 
 /// Returns whether this is one of Castor's own sites. Service definitions have non-negative ids.

@@ -30,7 +30,7 @@ mod session;
 mod site;
 mod token;
 
-pub use account::{fit_into_session, to_principal};
+pub use account::{fit_into_session, identify, owns_mfa_record, to_principal};
 pub use api_client::{
     ApiCredentials, ApiLogin, ApiLoginError, UserProfile, authenticate_api_client,
 };
@@ -38,6 +38,7 @@ pub use authorize::Authorized;
 pub use denial::Denial;
 pub use hook::{HOOK_FEATURE, HookMetrics, HookStop};
 pub use identifier::check_identifier;
+pub use mfa::{has_duo, may_enroll};
 pub use proxy::{ProxyGrant, create_proxy_grant, find_proxy_grant, revoke_proxy_grant};
 pub use revocation::LoginRevocation;
 pub use service_ticket::{
@@ -52,13 +53,17 @@ pub use token::{
     redeem_code, refresh, revoke,
 };
 
+pub(super) use account::{may_share_record, mfa_ownership};
 pub(super) use authorize::accepts_session;
 pub(super) use create::{
     CreatedSession, NewSession, check_revocation, create_session, end_other_session,
-    recheck_account,
+    recheck_account, session_end,
 };
-pub(super) use hook::{HookCall, factors_digest, next_hook_event, run_hook};
-pub(super) use mfa::{factor_time, is_site};
+pub(super) use hook::{HookCall, defer_for_hook, factors_digest, next_hook_event, run_hook};
+pub(super) use mfa::{
+    days_until_mfa_required, duo_fails_open, factor_time, is_mfa_protected, is_site,
+    mark_exemption, missing_factors, principal_for_request, requested_factors,
+};
 pub(super) use revocation::{LoginStart, find_revocation};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;

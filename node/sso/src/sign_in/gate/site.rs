@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, TicketId};
 
+use super::account::{may_share_record, owns_mfa_record};
 use super::authorize::{AuthorizationPurpose, Authorized, authorize};
 use super::{Denial, SsoSession};
 use crate::sign_in::request::RequestContext;
@@ -50,8 +51,8 @@ pub async fn authorize_site(
     };
     // A user whose name differs only in case may have enrolled since this session entered the site.
     if site.id == ACCOUNT.id
-        && context.may_share_record(&session.tgt.principal)
-        && !context.owns_mfa_record(&session).await
+        && may_share_record(context.sso, &session.tgt.principal)
+        && !owns_mfa_record(context.sso, &session).await
     {
         return Err(Denial::LoginRequired);
     }

@@ -8,15 +8,25 @@
 use axum::response::Response;
 use http::StatusCode;
 
-use super::LoginRequest;
-use super::complete::{AuthenticatedLogin, Interstitial, LoginOptions};
-use super::mfa_verify::MfaForm;
-use super::passkey::PasskeyForm;
-use super::password::NewPasswordForm;
-use crate::sign_in::credentials::{CredentialResult, account_state};
-use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
-use crate::sign_in::target::LoginRefusal;
-use castor_audit::{AuditAction, RefusalDetails};
+use super::authenticated::{AuthenticatedLogin, Interstitial, LoginOptions};
+use super::mfa_verify::{MfaForm, accept_mfa_form};
+use super::new_login::clear_new_login_cookie;
+use super::pages::render_login_form;
+use super::passkey::{PasskeyForm, accept_passkey};
+use super::password::{
+    NewPasswordForm, accept_password_change, render_password_form, start_password_change,
+};
+use super::request::{LoginRequest, refuse_login, resolve_login_request, service_parameter};
+use super::resume::resume_interrupt;
+use super::session::live_session;
+use super::single_sign_on::{login_with_cookie, reuse_concurrent_session};
+use super::steps::{continue_after_first_factor, start_enrollment};
+use super::warn::ConsentResponse;
+use crate::sign_in::Sso;
+use crate::sign_in::credentials::{CredentialResult, account_state, verify_credentials};
+use crate::sign_in::request::{HttpRequest, RequestContext, set_cookie, set_retry_after};
+use crate::sign_in::target::{LoginRefusal, NoTicketReason};
+use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
 use castor_authn::Throttled;
 use castor_services::factors::Factor;
 use castor_user::TypedName;
@@ -66,6 +76,40 @@ enum FormEvent {
     Interrupt,
 }
 
+struct LoginFormFields<'a> {
+    username: &'a str,
+    password: &'a str,
+    options: LoginOptions,
+    disable_warn: bool,
+    consent_digest: &'a str,
+    execution: &'a str,
+    new_password: &'a str,
+    confirmed_password: &'a str,
+    mfa: MfaForm,
+    passkey: Option<PasskeyForm>,
+    /// `None` if the value is unknown.
+    event: Option<FormEvent>,
+}
+
+impl LoginSubmission {
+    fn malformed(request: LoginRequest, error: FormError) -> Self {
+        tracing::debug!(%error, "login form refused");
+        Self {
+            request,
+            username: TypedName::new(""),
+            password: String::new().into(),
+            options: LoginOptions::default(),
+            disable_warn: false,
+            consent_digest: String::new(),
+            event: FormEvent::Submit,
+            new_password: NewPasswordForm::default(),
+            mfa: MfaForm::default(),
+            passkey: None,
+            failure: Some(LoginFailure::Form),
+        }
+    }
+}
+
 /// Handles `POST /login`.
 #[boxed]
 pub async fn handle_post(mut http: HttpRequest) -> Response {
@@ -81,292 +125,269 @@ pub async fn handle_post(mut http: HttpRequest) -> Response {
     let Some(body) = form::read_body(body, limit).await else {
         return context.error_with_status(StatusCode::PAYLOAD_TOO_LARGE, ErrorPageKind::BadRequest);
     };
-    match context.parse_submission(http.head.uri.query(), &body) {
-        Err(refusal) => context.refuse_login(&refusal),
-        Ok(submission) => context.handle_submission(submission).await,
+    match parse_submission(&context, http.head.uri.query(), &body) {
+        Err(refusal) => refuse_login(&context, &refusal),
+        Ok(submission) => handle_submission(&context, submission).await,
     }
 }
 
-impl RequestContext<'_> {
-    /// Parses the form. The query takes precedence over the body, and the body over the sealed state of the form,
-    /// because the user may have followed another link meanwhile.
-    fn parse_submission(
-        &self,
-        query: Option<&str>,
-        body: &[u8],
-    ) -> Result<LoginSubmission, LoginRefusal> {
-        let query = Form::parse(query.unwrap_or_default().as_bytes())?;
-        let form = match Form::parse(body) {
-            Ok(form) => form,
-            Err(error) => {
-                let request = self.resolve_login_request(
-                    self.merge_flow_state(&query, &Form::default(), None)?,
-                    false,
-                )?;
-                return Ok(LoginSubmission::malformed(request, error));
-            }
-        };
-        let (sealed, expired) = self.open_flow_state(&form);
-        let sealed_service = sealed.as_ref().and_then(|state| state.service.clone());
-        let flow = self.merge_flow_state(&query, &form, sealed)?;
-        let is_same_service = flow.service == sealed_service;
-        let request = self.resolve_login_request(flow, false)?;
-        match parse_fields(&form) {
-            Err(error) => Ok(LoginSubmission::malformed(request, error)),
-            Ok(fields) => Ok(LoginSubmission {
-                request,
-                username: TypedName::new(fields.username),
-                password: fields.password.to_owned().into(),
-                options: fields.options,
-                disable_warn: fields.disable_warn,
-                consent_digest: fields.consent_digest.to_owned(),
-                event: fields.event.unwrap_or(FormEvent::Submit),
-                new_password: NewPasswordForm {
-                    new: fields.new_password.to_owned().into(),
-                    confirmation: fields.confirmed_password.to_owned().into(),
-                    execution: fields.execution.to_owned(),
-                },
-                mfa: fields.mfa,
-                passkey: fields.passkey,
-                failure: match self.check_origin(form.single("execution").ok().flatten()) {
-                    FormOrigin::Foreign => Some(LoginFailure::Origin),
-                    FormOrigin::Own if fields.event.is_none() => Some(LoginFailure::Form),
-                    FormOrigin::Own if expired => Some(LoginFailure::Expired),
-                    // The user confirmed a page for a different service.
-                    FormOrigin::Own
-                        if matches!(
-                            fields.event,
-                            Some(FormEvent::Proceed | FormEvent::Decline)
-                        ) && !is_same_service =>
-                    {
-                        Some(LoginFailure::Expired)
-                    }
-                    FormOrigin::Own => None,
-                },
-            }),
+/// Parses the form. The query takes precedence over the body, and the body over the sealed state of the form,
+/// because the user may have followed another link meanwhile.
+fn parse_submission(
+    context: &RequestContext<'_>,
+    query: Option<&str>,
+    body: &[u8],
+) -> Result<LoginSubmission, LoginRefusal> {
+    let query = Form::parse(query.unwrap_or_default().as_bytes())?;
+    let form = match Form::parse(body) {
+        Ok(form) => form,
+        Err(error) => {
+            let request = resolve_login_request(
+                context,
+                merge_flow_state(&query, &Form::default(), None)?,
+                false,
+            )?;
+            return Ok(LoginSubmission::malformed(request, error));
         }
-    }
-
-    /// Displays the form again after a cross-site submission. Both hosts are logged, to help with
-    /// configuring the reverse proxy.
-    fn refuse_origin(&self, request: &LoginRequest, username: &str) -> Response {
-        let mut message = "a form from another site".to_owned();
-        if let Some(from) = origin::claimed_host(self.headers) {
-            let to = client_ip::host(self.headers).unwrap_or_default();
-            message.push_str(&format!(": from {from}, sent to {to}"));
-            // Log reference: logins/other-host | The reverse proxy does not forward `Host` | Forward it, or set
-            // [`http.public_url`](proxies.md#public-paths)
-            tracing::warn!(
-                from,
-                to,
-                "a sign-in was refused because its form came from another host; if people do sign in at `from`, let \
-                 the proxy pass on `Host`, or set http.public_url"
-            );
-        }
-        let details = RefusalDetails::new(
-            castor_audit::RefusalReason::CrossSiteForm,
-            request.service_address(),
-        );
-        self.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
-        self.render_login_form(request, Some(LoginFailure::Origin), username)
-    }
-
-    /// Returns the form's sealed state, and whether it is missing, forged or expired.
-    fn open_flow_state(&self, form: &Form) -> (Option<FlowState>, bool) {
-        let Ok(Some(execution)) = form.single("execution") else {
-            return (None, true);
-        };
-        let lifetime = self.sso.config.load().web.login_flow_lifetime.as_millis();
-        let tickets = &self.sso.tickets;
-        match FlowState::open(execution, &tickets.keyring(), tickets.now(), lifetime) {
-            Ok(state) => (Some(state), false),
-            Err(error) => {
-                tracing::debug!(%error, "login form refused");
-                (None, true)
-            }
-        }
-    }
-
-    fn merge_flow_state(
-        &self,
-        query: &Form,
-        form: &Form,
-        sealed: Option<FlowState>,
-    ) -> Result<FlowState, LoginRefusal> {
-        let sealed = sealed.unwrap_or_default();
-        let parameter = |name: &'static str| -> Result<Option<String>, FormError> {
-            Ok(match query.single(name)? {
-                Some(value) => Some(value.to_owned()),
-                None => form.single(name)?.map(str::to_owned),
-            })
-        };
-        let (service, by_target) = match super::service_parameter(query)? {
-            (None, _) => super::service_parameter(form)?,
-            explicit => explicit,
-        };
-        let (service, is_saml1) = match service {
-            None => (sealed.service, sealed.is_saml1),
-            explicit => (explicit, by_target),
-        };
-        Ok(FlowState {
-            service,
-            is_saml1,
-            renew: query.has("renew") || form.has("renew") || sealed.renew,
-            method: parameter("method")?.or(sealed.method),
-            fields: sealed.fields,
-        })
-    }
-
-    async fn handle_submission(&self, submission: LoginSubmission) -> Response {
-        let LoginSubmission {
+    };
+    let (sealed, expired) = open_flow_state(context.sso, &form);
+    let sealed_service = sealed.as_ref().and_then(|state| state.service.clone());
+    let flow = merge_flow_state(&query, &form, sealed)?;
+    let is_same_service = flow.service == sealed_service;
+    let request = resolve_login_request(context, flow, false)?;
+    match parse_fields(&form) {
+        Err(error) => Ok(LoginSubmission::malformed(request, error)),
+        Ok(fields) => Ok(LoginSubmission {
             request,
-            username,
-            password,
-            options,
-            disable_warn,
-            consent_digest,
-            event,
-            new_password,
-            mfa,
-            passkey,
-            failure,
-        } = submission;
-        match event {
-            FormEvent::Proceed => {
-                return self
-                    .accept_confirmation(&request, failure, &consent_digest, disable_warn)
-                    .await;
-            }
-            FormEvent::Decline => return self.decline_consent(&request, failure).await,
-            _ => {}
-        }
-        match failure {
-            None => {}
-            Some(LoginFailure::Origin) => return self.refuse_origin(&request, username.as_str()),
-            Some(failure) => {
-                if matches!(
-                    event,
-                    FormEvent::ShowPasswordForm | FormEvent::ChangePassword
-                ) {
-                    let failure = Some(NewPasswordFailure::Expired);
-                    return self.render_password_form(
-                        &request,
-                        username.as_str(),
-                        options,
-                        None,
-                        failure,
-                    );
+            username: TypedName::new(fields.username),
+            password: fields.password.to_owned().into(),
+            options: fields.options,
+            disable_warn: fields.disable_warn,
+            consent_digest: fields.consent_digest.to_owned(),
+            event: fields.event.unwrap_or(FormEvent::Submit),
+            new_password: NewPasswordForm {
+                new: fields.new_password.to_owned().into(),
+                confirmation: fields.confirmed_password.to_owned().into(),
+                execution: fields.execution.to_owned(),
+            },
+            mfa: fields.mfa,
+            passkey: fields.passkey,
+            failure: match context.check_origin(form.single("execution").ok().flatten()) {
+                FormOrigin::Foreign => Some(LoginFailure::Origin),
+                FormOrigin::Own if fields.event.is_none() => Some(LoginFailure::Form),
+                FormOrigin::Own if expired => Some(LoginFailure::Expired),
+                // The user confirmed a page for a different service.
+                FormOrigin::Own
+                    if matches!(fields.event, Some(FormEvent::Proceed | FormEvent::Decline))
+                        && !is_same_service =>
+                {
+                    Some(LoginFailure::Expired)
                 }
-                let reused = match failure {
-                    LoginFailure::Expired => {
-                        self.reuse_concurrent_session(&request, username.as_str())
-                            .await
-                    }
-                    _ => None,
-                };
-                return reused.unwrap_or_else(|| {
-                    self.render_login_form(&request, Some(failure), username.as_str())
-                });
-            }
-        }
-        match event {
-            FormEvent::Submit | FormEvent::Proceed | FormEvent::Decline => {}
-            FormEvent::Factor => return self.accept_mfa_form(&request, mfa).await,
-            FormEvent::Interrupt => {
-                return self.resume_interrupt(&request, &mfa.attempt, true).await;
-            }
-            FormEvent::Enroll => return self.start_enrollment(&request).await,
-            FormEvent::ShowPasswordForm => return self.start_password_change(&request).await,
-            FormEvent::ChangePassword => {
-                return self
-                    .accept_password_change(
-                        &request,
-                        username.as_str(),
-                        &password,
-                        &new_password,
-                        options,
-                    )
-                    .await;
-            }
-        }
-        match passkey {
-            Some(form) => Box::pin(self.accept_passkey(&request, &form, options)).await,
-            None => {
-                self.accept_password(&request, &username, &password, options)
-                    .await
-            }
-        }
+                FormOrigin::Own => None,
+            },
+        }),
     }
+}
 
-    async fn accept_password(
-        &self,
-        request: &LoginRequest,
-        username: &TypedName,
-        password: &str,
-        options: LoginOptions,
-    ) -> Response {
-        if !request.accepts_login_method(None) {
-            return self.render_login_form(request, None, "");
-        }
-        let service = request.service_address();
-        match self
-            .verify_credentials(username.as_str(), password, service)
-            .await
-        {
-            CredentialResult::Accepted {
-                principal,
-                handler,
-                notice,
-                start,
-            } => {
-                let auth = AuthenticatedLogin {
-                    interstitial: notice.map(Interstitial::Password),
-                    ..AuthenticatedLogin::new(principal, handler, options, start)
-                };
-                self.continue_after_first_factor(request, auth).await
-            }
-            CredentialResult::Rejected => {
-                self.render_login_form(request, Some(LoginFailure::Credentials), username.as_str())
-            }
-            CredentialResult::AccountUnusable {
-                rejection,
-                can_change: true,
-            } => {
-                let state = Some(account_state(rejection));
-                self.render_password_form(request, username.as_str(), options, state, None)
-            }
-            CredentialResult::AccountUnusable { rejection, .. } => {
-                let failure = LoginFailure::Account(account_state(rejection));
-                self.render_login_form(request, Some(failure), username.as_str())
-            }
-            CredentialResult::Missing => {
-                self.render_login_form(request, Some(LoginFailure::Missing), username.as_str())
-            }
-            CredentialResult::Throttled(Throttled { seconds, .. }) => {
-                let failure = LoginFailure::Throttled { seconds };
-                let mut response =
-                    self.render_login_form(request, Some(failure), username.as_str());
-                set_retry_after(&mut response, seconds);
-                response
-            }
-            CredentialResult::Unavailable => self.error(ErrorPageKind::Busy),
+/// Displays the form again after a cross-site submission. Both hosts are logged, to help with
+/// configuring the reverse proxy.
+fn refuse_origin(context: &RequestContext<'_>, request: &LoginRequest, username: &str) -> Response {
+    let mut message = "a form from another site".to_owned();
+    if let Some(from) = origin::claimed_host(context.headers) {
+        let to = client_ip::host(context.headers).unwrap_or_default();
+        message.push_str(&format!(": from {from}, sent to {to}"));
+        // Log reference: logins/other-host | The reverse proxy does not forward `Host` | Forward it, or set
+        // [`http.public_url`](proxies.md#public-paths)
+        tracing::warn!(
+            from,
+            to,
+            "a sign-in was refused because its form came from another host; if people do sign in at `from`, let \
+             the proxy pass on `Host`, or set http.public_url"
+        );
+    }
+    let details = RefusalDetails::new(RefusalReason::CrossSiteForm, request.service_address());
+    context.audit_refusal(AuditAction::AuthenticationFailed, None, message, details);
+    render_login_form(context, request, Some(LoginFailure::Origin), username)
+}
+
+/// Returns the form's sealed state, and whether it is missing, forged or expired.
+fn open_flow_state(sso: &Sso, form: &Form) -> (Option<FlowState>, bool) {
+    let Ok(Some(execution)) = form.single("execution") else {
+        return (None, true);
+    };
+    let lifetime = sso.config.load().web.login_flow_lifetime.as_millis();
+    let tickets = &sso.tickets;
+    match FlowState::open(execution, &tickets.keyring(), tickets.now(), lifetime) {
+        Ok(state) => (Some(state), false),
+        Err(error) => {
+            tracing::debug!(%error, "login form refused");
+            (None, true)
         }
     }
 }
 
-struct LoginFormFields<'a> {
-    username: &'a str,
-    password: &'a str,
+fn merge_flow_state(
+    query: &Form,
+    form: &Form,
+    sealed: Option<FlowState>,
+) -> Result<FlowState, LoginRefusal> {
+    let sealed = sealed.unwrap_or_default();
+    let parameter = |name: &'static str| -> Result<Option<String>, FormError> {
+        Ok(match query.single(name)? {
+            Some(value) => Some(value.to_owned()),
+            None => form.single(name)?.map(str::to_owned),
+        })
+    };
+    let (service, by_target) = match service_parameter(query)? {
+        (None, _) => service_parameter(form)?,
+        explicit => explicit,
+    };
+    let (service, is_saml1) = match service {
+        None => (sealed.service, sealed.is_saml1),
+        explicit => (explicit, by_target),
+    };
+    Ok(FlowState {
+        service,
+        is_saml1,
+        renew: query.has("renew") || form.has("renew") || sealed.renew,
+        method: parameter("method")?.or(sealed.method),
+        fields: sealed.fields,
+    })
+}
+
+async fn handle_submission(context: &RequestContext<'_>, submission: LoginSubmission) -> Response {
+    let LoginSubmission {
+        request,
+        username,
+        password,
+        options,
+        disable_warn,
+        consent_digest,
+        event,
+        new_password,
+        mfa,
+        passkey,
+        failure,
+    } = submission;
+    match event {
+        FormEvent::Proceed => {
+            return accept_confirmation(context, &request, failure, &consent_digest, disable_warn)
+                .await;
+        }
+        FormEvent::Decline => return decline_consent(context, &request, failure).await,
+        _ => {}
+    }
+    match failure {
+        None => {}
+        Some(LoginFailure::Origin) => return refuse_origin(context, &request, username.as_str()),
+        Some(failure) => {
+            if matches!(
+                event,
+                FormEvent::ShowPasswordForm | FormEvent::ChangePassword
+            ) {
+                let failure = Some(NewPasswordFailure::Expired);
+                return render_password_form(
+                    context,
+                    &request,
+                    username.as_str(),
+                    options,
+                    None,
+                    failure,
+                );
+            }
+            let reused = match failure {
+                LoginFailure::Expired => {
+                    reuse_concurrent_session(context, &request, username.as_str()).await
+                }
+                _ => None,
+            };
+            return reused.unwrap_or_else(|| {
+                render_login_form(context, &request, Some(failure), username.as_str())
+            });
+        }
+    }
+    match event {
+        FormEvent::Submit | FormEvent::Proceed | FormEvent::Decline => {}
+        FormEvent::Factor => return accept_mfa_form(context, &request, mfa).await,
+        FormEvent::Interrupt => {
+            return resume_interrupt(context, &request, &mfa.attempt, true).await;
+        }
+        FormEvent::Enroll => return start_enrollment(context, &request).await,
+        FormEvent::ShowPasswordForm => return start_password_change(context, &request).await,
+        FormEvent::ChangePassword => {
+            return accept_password_change(
+                context,
+                &request,
+                username.as_str(),
+                &password,
+                &new_password,
+                options,
+            )
+            .await;
+        }
+    }
+    match passkey {
+        Some(form) => Box::pin(accept_passkey(context, &request, &form, options)).await,
+        None => accept_password(context, &request, &username, &password, options).await,
+    }
+}
+
+async fn accept_password(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    username: &TypedName,
+    password: &str,
     options: LoginOptions,
-    disable_warn: bool,
-    consent_digest: &'a str,
-    execution: &'a str,
-    new_password: &'a str,
-    confirmed_password: &'a str,
-    mfa: MfaForm,
-    passkey: Option<PasskeyForm>,
-    /// `None` if the value is unknown.
-    event: Option<FormEvent>,
+) -> Response {
+    if !request.accepts_login_method(None) {
+        return render_login_form(context, request, None, "");
+    }
+    let service = request.service_address();
+    match verify_credentials(context, username.as_str(), password, service).await {
+        CredentialResult::Accepted {
+            principal,
+            handler,
+            notice,
+            start,
+        } => {
+            let auth = AuthenticatedLogin {
+                interstitial: notice.map(Interstitial::Password),
+                ..AuthenticatedLogin::new(principal, handler, options, start)
+            };
+            continue_after_first_factor(context, request, auth).await
+        }
+        CredentialResult::Rejected => render_login_form(
+            context,
+            request,
+            Some(LoginFailure::Credentials),
+            username.as_str(),
+        ),
+        CredentialResult::AccountUnusable {
+            rejection,
+            can_change: true,
+        } => {
+            let state = Some(account_state(rejection));
+            render_password_form(context, request, username.as_str(), options, state, None)
+        }
+        CredentialResult::AccountUnusable { rejection, .. } => {
+            let failure = LoginFailure::Account(account_state(rejection));
+            render_login_form(context, request, Some(failure), username.as_str())
+        }
+        CredentialResult::Missing => render_login_form(
+            context,
+            request,
+            Some(LoginFailure::Missing),
+            username.as_str(),
+        ),
+        CredentialResult::Throttled(Throttled { seconds, .. }) => {
+            let failure = LoginFailure::Throttled { seconds };
+            let mut response =
+                render_login_form(context, request, Some(failure), username.as_str());
+            set_retry_after(&mut response, seconds);
+            response
+        }
+        CredentialResult::Unavailable => context.error(ErrorPageKind::Busy),
+    }
 }
 
 fn parse_fields(form: &Form) -> Result<LoginFormFields<'_>, FormError> {
@@ -424,21 +445,51 @@ fn parse_fields(form: &Form) -> Result<LoginFormFields<'_>, FormError> {
     })
 }
 
-impl LoginSubmission {
-    fn malformed(request: LoginRequest, error: FormError) -> Self {
-        tracing::debug!(%error, "login form refused");
-        Self {
-            request,
-            username: TypedName::new(""),
-            password: String::new().into(),
-            options: LoginOptions::default(),
-            disable_warn: false,
-            consent_digest: String::new(),
-            event: FormEvent::Submit,
-            new_password: NewPasswordForm::default(),
-            mfa: MfaForm::default(),
-            passkey: None,
-            failure: Some(LoginFailure::Form),
+/// Returns to the service without a ticket after the user has declined.
+async fn decline_consent(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    failure: Option<LoginFailure>,
+) -> Response {
+    match &request.target {
+        Some(target) if failure.is_none() => {
+            let session = live_session(context).await;
+            let user_name = session
+                .as_ref()
+                .map(|session| session.tgt.principal.name.as_str());
+            let details =
+                RefusalDetails::new(RefusalReason::ConsentDeclined, Some(&target.address));
+            context.audit_refusal(
+                AuditAction::ConsentDeclined,
+                user_name,
+                target.address.clone(),
+                details,
+            );
+            let mut response = target
+                .responder
+                .send_without_ticket(context, NoTicketReason::Declined);
+            set_cookie(&mut response, clear_new_login_cookie(context.headers));
+            response
         }
+        _ => accept_confirmation(context, request, failure, "", false).await,
     }
+}
+
+/// Handles the confirmation form. `digest` identifies what the page displayed.
+async fn accept_confirmation(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    failure: Option<LoginFailure>,
+    digest: &str,
+    disable_warn: bool,
+) -> Response {
+    let digest = u64::from_str_radix(digest, 16).ok();
+    let consent = failure.map_or(ConsentResponse::Given(digest), |failure| {
+        ConsentResponse::Invalid(failure.status())
+    });
+    let mut response = login_with_cookie(context, request, consent).await;
+    if disable_warn && failure.is_none() {
+        set_cookie(&mut response, context.sso.cookies().remove_warn());
+    }
+    response
 }

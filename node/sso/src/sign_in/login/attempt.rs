@@ -9,22 +9,32 @@
 
 use std::time::Duration;
 
+use axum::response::Response;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 
-use super::complete::AuthenticatedLogin;
+use super::authenticated::{AuthenticatedLogin, LoginOptions};
+use super::request::LoginRequest;
+use super::session::live_session;
 use crate::factors::kinds::{self, ChallengeSeed, FactorKind};
-use crate::factors::{EnrollmentCode, MfaRecord};
-use crate::sign_in::gate::{LoginStart, check_revocation};
-use crate::sign_in::pending::{PendingKind, RestartWitness};
+use crate::factors::{EnrollmentCode, MfaManager, MfaRecord};
+use crate::sign_in::Sso;
+use crate::sign_in::gate::{
+    LoginStart, accepts_session, check_revocation, missing_factors, principal_for_request,
+};
+use crate::sign_in::pending::{
+    PendingKind, RestartWitness, has_witness, store_pending, take_pending,
+};
 use crate::sign_in::request::RequestContext;
-use castor_cluster::tickets::TicketError;
+use castor_cluster::tickets::{PreviousSession, TicketError, Tickets};
+use castor_oidc::duo::DuoPrompt;
 use castor_services::factors::Factor;
-use castor_user::User;
+use castor_user::{User, UserName, attributes};
 use castor_web::cookies;
+use castor_web::pages::ErrorPageKind;
 
 /// Enough time to find a phone.
 const PROMPT_LIFETIME: Duration = Duration::from_secs(5 * 60);
@@ -83,7 +93,7 @@ pub(super) struct PendingMfa {
     /// When the user authenticated, if the login hook has interrupted since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) authenticated_at: Option<WallMs>,
-    /// Earlier releases do not set it; see [`RequestContext::login_start`].
+    /// Earlier releases do not set it; see [`login_start`].
     #[serde(default)]
     start: Option<LoginStart>,
     /// Set for a sealed attempt, except by earlier releases.
@@ -175,149 +185,176 @@ impl PendingMfa {
     pub(super) fn accepts(&self, factor: Factor) -> bool {
         self.accepted_factors.iter().any(|id| id == factor.id())
     }
+
+    /// Returns the first value of `attribute`, or the user name if no attribute is configured.
+    pub(super) fn duo_user_name(&self, attribute: Option<&str>) -> Option<String> {
+        let name = match attribute {
+            Some(attribute) => attributes::get(&self.user.attributes, attribute)?
+                .first()?
+                .as_str(),
+            None => self.user.name.as_str(),
+        };
+        (!name.is_empty()).then(|| name.to_owned())
+    }
+}
+
+impl DuoState {
+    pub(super) fn prompt(&self) -> DuoPrompt<'_> {
+        DuoPrompt {
+            user: &self.user,
+            nonce: &self.nonce,
+        }
+    }
 }
 
 pub(super) fn digest(value: &str) -> String {
     blake3::hash(value.as_bytes()).to_hex().to_string()
 }
 
-impl RequestContext<'_> {
-    /// Returns whether all offered factors are single-use, and all nodes support sealed attempts.
-    pub(super) fn can_seal_attempt(&self, pending: &PendingMfa, record: &MfaRecord) -> bool {
-        let offered = record
-            .factors()
-            .into_iter()
-            .filter(|factor| pending.accepts(*factor));
-        pending.setup.is_none()
-            && record.enrollment_code.is_none()
-            && !pending.accepts(Factor::Duo)
-            && offered
-                .map(kinds::for_factor)
-                .all(FactorKind::is_single_use)
-            && self.sso.tickets.all_support_format(SEALED_ATTEMPT_FEATURE)
-    }
+/// Returns whether all offered factors are single-use, and all nodes support sealed attempts.
+pub(super) fn can_seal_attempt(
+    tickets: &Tickets,
+    pending: &PendingMfa,
+    record: &MfaRecord,
+) -> bool {
+    let offered = record
+        .factors()
+        .into_iter()
+        .filter(|factor| pending.accepts(*factor));
+    pending.setup.is_none()
+        && record.enrollment_code.is_none()
+        && !pending.accepts(Factor::Duo)
+        && offered
+            .map(kinds::for_factor)
+            .all(FactorKind::is_single_use)
+        && tickets.all_support_format(SEALED_ATTEMPT_FEATURE)
+}
 
-    /// Stores or seals an attempt. Returns the value for the form's hidden field.
-    pub(super) async fn store_mfa_attempt(
-        &self,
-        pending: &PendingMfa,
-    ) -> Result<String, TicketError> {
-        let tickets = &self.sso.tickets;
-        let json = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
-        let max_bytes = MAX_SEALED_BYTES.min(self.sso.config.load().http.max_body.0 / 4);
-        if pending.is_sealed && json.len() <= max_bytes {
-            let plaintext = [&tickets.now().to_be_bytes(), json.as_bytes()].concat();
-            let (ring, nonce) = (tickets.keyring(), self.sso.nonce());
-            let context = SEALED_ATTEMPT_FEATURE.as_bytes();
-            let sealed =
-                SealedValue::seal(&ring, KeyPurpose::LoginFlow, context, nonce, &plaintext);
-            return Ok(sealed.map_err(|_| TicketError::TooLarge)?.to_text());
-        }
-        let deadline = pending
+/// Stores or seals an attempt. Returns the value for the form's hidden field.
+pub(super) async fn store_mfa_attempt(
+    sso: &Sso,
+    pending: &PendingMfa,
+) -> Result<String, TicketError> {
+    let tickets = &sso.tickets;
+    let json = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
+    let max_bytes = MAX_SEALED_BYTES.min(sso.config.load().http.max_body.0 / 4);
+    if pending.is_sealed && json.len() <= max_bytes {
+        let plaintext = [&tickets.now().to_be_bytes(), json.as_bytes()].concat();
+        let (ring, nonce) = (tickets.keyring(), sso.nonce());
+        let sealing_context = SEALED_ATTEMPT_FEATURE.as_bytes();
+        let sealed = SealedValue::seal(
+            &ring,
+            KeyPurpose::LoginFlow,
+            sealing_context,
+            nonce,
+            &plaintext,
+        );
+        return Ok(sealed.map_err(|_| TicketError::TooLarge)?.to_text());
+    }
+    let deadline = pending
+        .deadline
+        .unwrap_or(tickets.now() + PROMPT_LIFETIME.as_secs() * 1000);
+    store_pending(
+        sso,
+        PendingKind::Factor,
+        pending.user.name.as_str(),
+        json,
+        deadline,
+    )
+    .await
+}
+
+/// Returns when the login began. For an attempt from an earlier release, this is derived from
+/// the deadline.
+pub(super) fn login_start(sso: &Sso, pending: &PendingMfa) -> LoginStart {
+    pending.start.unwrap_or_else(|| {
+        let factors = sso.factors.as_ref().filter(|_| pending.setup.is_none());
+        let record = factors.and_then(|factors| factors.load_record(&pending.user.name).ok());
+        let lifetime_ms = record.map_or(ENROLLMENT_LIFETIME.as_secs() * 1000, |record| {
+            pending.lifetime_ms(&record)
+        });
+        let prompted_at = pending.deadline.unwrap_or(0).saturating_sub(lifetime_ms);
+        LoginStart::from_time(pending.authenticated_at.unwrap_or(prompted_at))
+    })
+}
+
+/// Consumes the attempt of a form and returns it with the cookie value. Returns `None` if it
+/// has expired, was revoked, or belongs to another browser.
+pub(super) async fn take_mfa_attempt(
+    context: &RequestContext<'_>,
+    input: &str,
+) -> Result<Option<(String, PendingMfa)>, TicketError> {
+    let pending = match take_pending(context, PendingKind::Factor, input).await? {
+        Some(json) => serde_json::from_str::<PendingMfa>(&json).ok(),
+        None => open_sealed_attempt(&context.sso.tickets, input),
+    };
+    let now = context.sso.tickets.now();
+    Ok(pending.and_then(|mut pending| {
+        if *pending
             .deadline
-            .unwrap_or(tickets.now() + PROMPT_LIFETIME.as_secs() * 1000);
-        self.store_pending(
-            PendingKind::Factor,
-            pending.user.name.as_str(),
-            json,
-            deadline,
+            .get_or_insert(now + ENROLLMENT_LIFETIME.as_secs() * 1000)
+            <= now
+        {
+            return None;
+        }
+        let mut input = cookies::values(context.headers, ATTEMPT_COOKIE);
+        let browser = input.find(|value| digest(value) == pending.browser)?;
+        check_revocation(
+            context,
+            &pending.user.name,
+            login_start(context.sso, &pending),
         )
-        .await
-    }
+        .ok()?;
+        Some((browser.to_owned(), pending))
+    }))
+}
 
-    /// Returns when the login began. For an attempt from an earlier release, this is derived from
-    /// the deadline.
-    pub(super) fn login_start(&self, pending: &PendingMfa) -> LoginStart {
-        pending.start.unwrap_or_else(|| {
-            let factors = self
-                .sso
-                .factors
-                .as_ref()
-                .filter(|_| pending.setup.is_none());
-            let record = factors.and_then(|factors| factors.load_record(&pending.user.name).ok());
-            let lifetime_ms = record.map_or(ENROLLMENT_LIFETIME.as_secs() * 1000, |record| {
-                pending.lifetime_ms(&record)
-            });
-            let prompted_at = pending.deadline.unwrap_or(0).saturating_sub(lifetime_ms);
-            LoginStart::from_time(pending.authenticated_at.unwrap_or(prompted_at))
-        })
-    }
+/// Removes the attempt cookie at logout, so that pending logins cannot be resumed.
+pub fn clear_attempt_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
+    cookies::clear_host_cookie(headers, ATTEMPT_COOKIE)
+}
 
-    /// Consumes the attempt of a form and returns it with the cookie value. Returns `None` if it
-    /// has expired, was revoked, or belongs to another browser.
-    pub(super) async fn take_mfa_attempt(
-        &self,
-        input: &str,
-    ) -> Result<Option<(String, PendingMfa)>, TicketError> {
-        let pending = match self.take_pending(PendingKind::Factor, input).await? {
-            Some(json) => serde_json::from_str::<PendingMfa>(&json).ok(),
-            None => self.open_sealed_attempt(input),
-        };
-        let now = self.sso.tickets.now();
-        Ok(pending.and_then(|mut pending| {
-            if *pending
-                .deadline
-                .get_or_insert(now + ENROLLMENT_LIFETIME.as_secs() * 1000)
-                <= now
-            {
-                return None;
-            }
-            let mut input = cookies::values(self.headers, ATTEMPT_COOKIE);
-            let browser = input.find(|value| digest(value) == pending.browser)?;
-            check_revocation(self, &pending.user.name, self.login_start(&pending)).ok()?;
-            Some((browser.to_owned(), pending))
-        }))
-    }
+fn open_sealed_attempt(tickets: &Tickets, input: &str) -> Option<PendingMfa> {
+    let sealed = SealedValue::from_text(input).ok()?;
+    let sealing_context = SEALED_ATTEMPT_FEATURE.as_bytes();
+    let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, sealing_context);
+    let plaintext = opened.ok()?.plaintext;
+    let (created, json) = plaintext.split_first_chunk()?;
+    // Another node may be ahead by some milliseconds.
+    let age = tickets
+        .now()
+        .saturating_sub(WallMs::from_be_bytes(*created));
+    let pending: PendingMfa = serde_json::from_slice(json).ok()?;
+    let is_witnessed = pending
+        .witness
+        .is_none_or(|witness| has_witness(tickets, witness));
+    (is_witnessed && u128::from(age) < PROMPT_LIFETIME.as_millis()).then_some(PendingMfa {
+        is_sealed: true,
+        ..pending
+    })
+}
 
-    /// Removes the attempt cookie at logout, so that pending logins cannot be resumed.
-    pub fn clear_attempt_cookie(&self) -> Option<HeaderValue> {
-        let mut values = cookies::values(self.headers, ATTEMPT_COOKIE);
-        values.next().and_then(|_| attempt_cookie(""))
-    }
-
-    fn open_sealed_attempt(&self, input: &str) -> Option<PendingMfa> {
-        let tickets = &self.sso.tickets;
-        let sealed = SealedValue::from_text(input).ok()?;
-        let context = SEALED_ATTEMPT_FEATURE.as_bytes();
-        let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, context);
-        let plaintext = opened.ok()?.plaintext;
-        let (created, json) = plaintext.split_first_chunk()?;
-        // Another node may be ahead by some milliseconds.
-        let age = tickets
-            .now()
-            .saturating_sub(WallMs::from_be_bytes(*created));
-        let pending: PendingMfa = serde_json::from_slice(json).ok()?;
-        let is_witnessed = pending
-            .witness
-            .is_none_or(|witness| self.has_witness(witness));
-        (is_witnessed && u128::from(age) < PROMPT_LIFETIME.as_millis()).then_some(PendingMfa {
-            is_sealed: true,
-            ..pending
-        })
-    }
-
-    /// Returns the value that binds attempts to this browser. A recent one is reused, so that
-    /// logins in other tabs stay valid.
-    ///
-    /// *Security*: the secret of the first TOTP authenticator is derived from it, so a value that
-    /// an attacker has planted must expire.
-    pub(super) fn attempt_cookie_value(&self) -> String {
-        let now = self.sso.tickets.now();
-        let is_recent = |value: &&str| {
-            let created = value
-                .get(..16)
-                .and_then(|created| WallMs::from_str_radix(created, 16).ok());
-            let age = created.and_then(|created| now.checked_sub(created));
-            value.len() == ATTEMPT_DIGITS
-                && value.bytes().all(|digit| digit.is_ascii_hexdigit())
-                && age.is_some_and(|age| u128::from(age) < ENROLLMENT_LIFETIME.as_millis())
-        };
-        let existing = cookies::values(self.headers, ATTEMPT_COOKIE).find(is_recent);
-        existing.map_or_else(
-            || format!("{now:016x}{}", hex::encode(self.sso.rng.bytes::<16>())),
-            str::to_owned,
-        )
-    }
+/// Returns the value that binds attempts to this browser. A recent one is reused, so that
+/// logins in other tabs stay valid.
+///
+/// *Security*: the secret of the first TOTP authenticator is derived from it, so a value that
+/// an attacker has planted must expire.
+pub(super) fn attempt_cookie_value(context: &RequestContext<'_>) -> String {
+    let now = context.sso.tickets.now();
+    let is_recent = |value: &&str| {
+        let created = value
+            .get(..16)
+            .and_then(|created| WallMs::from_str_radix(created, 16).ok());
+        let age = created.and_then(|created| now.checked_sub(created));
+        value.len() == ATTEMPT_DIGITS
+            && value.bytes().all(|digit| digit.is_ascii_hexdigit())
+            && age.is_some_and(|age| u128::from(age) < ENROLLMENT_LIFETIME.as_millis())
+    };
+    let existing = cookies::values(context.headers, ATTEMPT_COOKIE).find(is_recent);
+    existing.map_or_else(
+        || format!("{now:016x}{}", hex::encode(context.sso.rng.bytes::<16>())),
+        str::to_owned,
+    )
 }
 
 /// Builds the attempt cookie. An empty value removes it.
@@ -326,8 +363,83 @@ pub(super) fn attempt_cookie(value: &str) -> Option<HeaderValue> {
         "" => 0,
         _ => 2 * ENROLLMENT_LIFETIME.as_secs(),
     };
-    let cookie = format!(
-        "{ATTEMPT_COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={lifetime}"
-    );
-    HeaderValue::try_from(cookie).ok()
+    cookies::host_cookie(ATTEMPT_COOKIE, value, Some(lifetime))
+}
+
+pub(super) fn load_mfa_record(
+    context: &RequestContext<'_>,
+    user: &UserName,
+) -> Result<(MfaManager, MfaRecord), Box<Response>> {
+    let factors = context.sso.factors.as_ref();
+    let loaded = factors.map(|factors| (factors.clone(), factors.load_record(user)));
+    match loaded {
+        Some((factors, Ok(record))) => Ok((factors, record)),
+        Some((_, Err(error))) => {
+            tracing::warn!(%error, "a second factor cannot be checked");
+            Err(Box::new(context.error(ErrorPageKind::NotReady)))
+        }
+        None => Err(Box::new(context.error(ErrorPageKind::NotReady))),
+    }
+}
+
+/// Returns whether the browser already has a session of this user that meets the MFA
+/// requirement.
+pub(super) async fn has_completed_mfa(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    pending: &PendingMfa,
+) -> bool {
+    let session = live_session(context).await;
+    let service = request.service();
+    session.is_some_and(|session| {
+        let user = &session.tgt.principal;
+        !request.flow.renew
+            && user.is_same_account(&pending.user)
+            && user.login.has_verified_factor()
+            && service.is_none_or(|service| accepts_session(context, &session, service))
+            && missing_factors(context, service, &principal_for_request(context, user)).is_empty()
+    })
+}
+
+/// Returns the authentication that a step-up continues, if its session still exists and the
+/// service accepts it.
+pub(super) async fn step_up_session(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    pending: &PendingMfa,
+) -> Option<PreviousSession> {
+    if !pending.is_step_up || request.flow.renew {
+        return None;
+    }
+    let session = live_session(context).await?;
+    let target = request.target.as_ref();
+    let is_accepted =
+        target.is_none_or(|target| accepts_session(context, &session, &target.service));
+    (is_accepted && session.tgt.principal.is_same_account(&pending.user))
+        .then(|| session.to_previous())
+}
+
+/// Restores the login from an attempt. Returns `None` if its authentication handler no longer
+/// exists.
+pub(super) fn login_from_attempt(
+    sso: &Sso,
+    pending: &PendingMfa,
+    earlier: Option<PreviousSession>,
+) -> Option<AuthenticatedLogin> {
+    let options = LoginOptions {
+        remember_me: pending.remember_me,
+        warn: pending.warn,
+    };
+    let handler = sso.authn.find_handler_name(&pending.handler)?;
+    Some(AuthenticatedLogin {
+        is_account_checked: false,
+        earlier,
+        authenticated_at: pending.authenticated_at,
+        ..AuthenticatedLogin::new(
+            pending.user.clone(),
+            handler,
+            options,
+            login_start(sso, pending),
+        )
+    })
 }

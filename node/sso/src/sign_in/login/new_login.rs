@@ -8,9 +8,11 @@
 use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 
+use super::session::live_session;
 use crate::factors::record::MAX_LOGIN_AGE_MS;
+use crate::sign_in::Sso;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginTarget;
 use castor_cluster::tickets::Session;
@@ -18,12 +20,6 @@ use castor_web::cookies;
 
 const COOKIE: &str = "__Host-CASNEWLOGIN";
 const CONTEXT: &[u8] = b"new login";
-
-fn cookie(value: &str, seconds: u64) -> Option<HeaderValue> {
-    let cookie =
-        format!("{COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={seconds}");
-    HeaderValue::try_from(cookie).ok()
-}
 
 /// Hashes the session and the service to a fixed length.
 fn binding(session: &Session, target: &LoginTarget) -> [u8; 32] {
@@ -33,49 +29,53 @@ fn binding(session: &Session, target: &LoginTarget) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-impl RequestContext<'_> {
-    /// Returns the cookie that marks a session as just created for a service.
-    pub(super) fn new_login_cookie(
-        &self,
-        session: &Session,
-        target: &LoginTarget,
-    ) -> Option<HeaderValue> {
-        let tickets = &self.sso.tickets;
-        let plaintext = [&tickets.now().to_be_bytes()[..], &binding(session, target)].concat();
-        let (ring, nonce) = (tickets.keyring(), self.sso.nonce());
-        let sealed =
-            SealedValue::seal(&ring, KeyPurpose::LoginFlow, CONTEXT, nonce, &plaintext).ok()?;
-        cookie(&sealed.to_text(), MAX_LOGIN_AGE_MS / 1000)
-    }
+/// Returns the cookie that marks a session as just created for a service.
+pub(super) fn new_login_cookie(
+    sso: &Sso,
+    session: &Session,
+    target: &LoginTarget,
+) -> Option<HeaderValue> {
+    let tickets = &sso.tickets;
+    let plaintext = [&tickets.now().to_be_bytes()[..], &binding(session, target)].concat();
+    let (ring, nonce) = (tickets.keyring(), sso.nonce());
+    let sealed =
+        SealedValue::seal(&ring, KeyPurpose::LoginFlow, CONTEXT, nonce, &plaintext).ok()?;
+    cookies::host_cookie(COOKIE, &sealed.to_text(), Some(MAX_LOGIN_AGE_MS / 1000))
+}
 
-    /// Returns whether the session was just created for this service, with only an intermediate
-    /// page since.
-    pub(super) fn is_new_login(&self, session: &Session, target: &LoginTarget) -> bool {
-        let tickets = &self.sso.tickets;
-        let is_valid = |value: &str| {
-            let sealed = SealedValue::from_text(value).ok()?;
-            let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, CONTEXT);
-            let plaintext = opened.ok()?.plaintext;
-            let (created, sealed_binding) = plaintext.split_first_chunk()?;
-            let age = tickets
-                .now()
-                .saturating_sub(WallMs::from_be_bytes(*created));
-            Some(sealed_binding == binding(session, target) && age <= MAX_LOGIN_AGE_MS)
-        };
-        let mut values = cookies::values(self.headers, COOKIE);
-        values.any(|value| is_valid(value).unwrap_or_default())
-    }
+/// Returns whether the session was just created for this service, with only an intermediate
+/// page since.
+pub(super) fn is_new_login(
+    context: &RequestContext<'_>,
+    session: &Session,
+    target: &LoginTarget,
+) -> bool {
+    let tickets = &context.sso.tickets;
+    let is_valid = |value: &str| {
+        let sealed = SealedValue::from_text(value).ok()?;
+        let opened = sealed.open(&tickets.keyring(), KeyPurpose::LoginFlow, CONTEXT);
+        let plaintext = opened.ok()?.plaintext;
+        let (created, sealed_binding) = plaintext.split_first_chunk()?;
+        let age = tickets
+            .now()
+            .saturating_sub(WallMs::from_be_bytes(*created));
+        Some(sealed_binding == binding(session, target) && age <= MAX_LOGIN_AGE_MS)
+    };
+    let mut values = cookies::values(context.headers, COOKIE);
+    values.any(|value| is_valid(value).unwrap_or_default())
+}
 
-    /// Like `is_new_login`, for the session in the browser's cookie.
-    pub(super) async fn has_new_login(&self, target: Option<&LoginTarget>) -> bool {
-        let session = self.live_session().await;
-        let mut pair = session.iter().zip(target);
-        pair.any(|(session, target)| self.is_new_login(session, target))
-    }
+/// Like `is_new_login`, for the session in the browser's cookie.
+pub(super) async fn has_new_login(
+    context: &RequestContext<'_>,
+    target: Option<&LoginTarget>,
+) -> bool {
+    let session = live_session(context).await;
+    let mut pair = session.iter().zip(target);
+    pair.any(|(session, target)| is_new_login(context, session, target))
+}
 
-    /// Removes the cookie once the service has its ticket.
-    pub(super) fn clear_new_login_cookie(&self) -> Option<HeaderValue> {
-        let mut values = cookies::values(self.headers, COOKIE);
-        values.next().and_then(|_| cookie("", 0))
-    }
+/// Removes the cookie once the service has its ticket.
+pub(super) fn clear_new_login_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
+    cookies::clear_host_cookie(headers, COOKIE)
 }

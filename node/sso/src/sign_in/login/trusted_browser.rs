@@ -12,62 +12,59 @@ use castor_web::cookies;
 
 const BROWSER_COOKIE: &str = "__Host-CASBROWSER";
 
-impl RequestContext<'_> {
-    /// Returns the factor that was verified in this browser, if the browser is trusted and the
-    /// factor is among `required`.
-    pub(super) fn trusted_browser_factor(
-        &self,
-        record: &MfaRecord,
-        required: &[Factor],
-    ) -> Option<String> {
-        let browser = self.trusted_browser(record)?;
-        let is_accepted = required.iter().any(|factor| factor.id() == browser.factor);
-        is_accepted.then(|| browser.factor.clone())
-    }
+/// Returns the factor that was verified in this browser, if the browser is trusted and the
+/// factor is among `required`.
+pub(super) fn trusted_browser_factor(
+    context: &RequestContext<'_>,
+    record: &MfaRecord,
+    required: &[Factor],
+) -> Option<String> {
+    let browser = trusted_browser(context, record)?;
+    let is_accepted = required.iter().any(|factor| factor.id() == browser.factor);
+    is_accepted.then(|| browser.factor.clone())
+}
 
-    /// Returns this browser's entry in the record. Shortening `factors.remember` also affects
-    /// existing entries.
-    pub fn trusted_browser<'r>(&self, record: &'r MfaRecord) -> Option<&'r TrustedBrowser> {
-        let now = self.sso.tickets.date_now();
-        let mut values = cookies::values(self.headers, BROWSER_COOKIE);
-        let browser = values.find_map(|value| record.find_trusted_browser(&digest(value), now))?;
-        let lifetime_ms = self.sso.config.load().factors.remember.as_millis();
-        (now < browser.since.saturating_add(lifetime_ms)).then_some(browser)
-    }
+/// Returns this browser's entry in the record. Shortening `factors.remember` also affects
+/// existing entries.
+pub fn trusted_browser<'r>(
+    context: &RequestContext<'_>,
+    record: &'r MfaRecord,
+) -> Option<&'r TrustedBrowser> {
+    let now = context.sso.tickets.date_now();
+    let mut values = cookies::values(context.headers, BROWSER_COOKIE);
+    let browser = values.find_map(|value| record.find_trusted_browser(&digest(value), now))?;
+    let lifetime_ms = context.sso.config.load().factors.remember.as_millis();
+    (now < browser.since.saturating_add(lifetime_ms)).then_some(browser)
+}
 
-    /// Records this browser as trusted and returns its cookie.
-    pub(super) async fn trust_browser(
-        &self,
-        factors: &MfaManager,
-        user: &UserName,
-        factor: Factor,
-    ) -> Option<HeaderValue> {
-        let lifetime_ms = self.sso.config.load().factors.remember.as_millis();
-        if lifetime_ms == 0 {
-            return None;
-        }
-        let value = hex::encode(self.sso.rng.bytes::<32>());
-        let user_agent = self.headers.get(http::header::USER_AGENT);
-        let user_agent = user_agent
-            .and_then(|user_agent| user_agent.to_str().ok())
-            .unwrap_or_default();
-        let now = self.sso.tickets.date_now();
-        let browser = TrustedBrowser {
-            digest: digest(&value),
-            name: user_agent.chars().take(200).collect(),
-            since: now,
-            until: now + lifetime_ms,
-            factor: factor.id().to_owned(),
-        };
-        let add = |record: &mut MfaRecord| {
-            record.trust_browser(browser.clone(), now);
-            true
-        };
-        factors.update(user, user.as_str(), add).await.ok()?;
-        let cookie = format!(
-            "{BROWSER_COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={}",
-            lifetime_ms / 1000
-        );
-        HeaderValue::try_from(cookie).ok()
+/// Records this browser as trusted and returns its cookie.
+pub(super) async fn trust_browser(
+    context: &RequestContext<'_>,
+    factors: &MfaManager,
+    user: &UserName,
+    factor: Factor,
+) -> Option<HeaderValue> {
+    let lifetime_ms = context.sso.config.load().factors.remember.as_millis();
+    if lifetime_ms == 0 {
+        return None;
     }
+    let value = hex::encode(context.sso.rng.bytes::<32>());
+    let user_agent = context.headers.get(http::header::USER_AGENT);
+    let user_agent = user_agent
+        .and_then(|user_agent| user_agent.to_str().ok())
+        .unwrap_or_default();
+    let now = context.sso.tickets.date_now();
+    let browser = TrustedBrowser {
+        digest: digest(&value),
+        name: user_agent.chars().take(200).collect(),
+        since: now,
+        until: now + lifetime_ms,
+        factor: factor.id().to_owned(),
+    };
+    let add = |record: &mut MfaRecord| {
+        record.trust_browser(browser.clone(), now);
+        true
+    };
+    factors.update(user, user.as_str(), add).await.ok()?;
+    cookies::host_cookie(BROWSER_COOKIE, &value, Some(lifetime_ms / 1000))
 }

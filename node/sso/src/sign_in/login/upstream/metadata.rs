@@ -3,12 +3,12 @@
 
 use axum::extract::Path;
 use axum::response::Response;
+
+use crate::sign_in::idp::base_url;
+use crate::sign_in::institution::{institution, saml_metadata};
+use crate::sign_in::request::HttpRequest;
 use castor_config::upstream::UpstreamProtocolConfig;
 use castor_upstream::UpstreamProvider;
-
-use super::base_url;
-use crate::sign_in::institution::institution;
-use crate::sign_in::request::HttpRequest;
 use castor_web::pages::ErrorPageKind;
 
 /// The output is identical on all nodes.
@@ -50,7 +50,7 @@ fn respond(
     };
     let context = request.context();
     match provider.and_then(|provider| metadata(&provider)) {
-        Some(metadata) => context.saml_metadata(metadata),
+        Some(metadata) => saml_metadata(&context, metadata),
         None => context.error(ErrorPageKind::NotFound),
     }
 }

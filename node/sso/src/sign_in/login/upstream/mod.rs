@@ -1,60 +1,60 @@
-//! Delegated login at an external IdP. [`castor_upstream`] implements the protocols.
+//! The endpoints for external IdPs. [`castor_upstream`] implements the protocols.
 //!
 //! | module | subject |
 //! |---|---|
-//! | `selection` | which IdPs the login page offers, and when it redirects automatically |
-//! | `attempt` | the redirect to the IdP, and the state in between |
 //! | `callback` | handling the IdP's response on any node |
-//! | `failure` | error pages and audit events |
 //! | `logout` | logout in both directions |
 //! | `metadata` | SAML metadata endpoints |
 //!
 //! IdPs are configured with the URLs of Apereo CAS, where one URL receives all messages. The kind
 //! of message is therefore determined from its parameters.
 
-mod attempt;
 mod callback;
-mod failure;
 mod logout;
 mod metadata;
-mod selection;
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Path;
 use axum::response::Response;
-use castor_server::Peer;
-use castor_upstream::{
-    BrowserMessage, CallbackMessage, LOGOUT_PARAMETER, NAME_PARAMETER, UpstreamContext,
-    UpstreamProvider,
-};
-use castor_web::routing::{get, post};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 
+use super::attempt::ATTEMPT_COOKIE;
+use super::idp_attempt::UpstreamAttempt;
+use super::idp_failure::OTHER_ACCOUNT_PARAMETER;
+use super::idp_redirect::redirect_to_idp;
+use super::methods::{is_offered, requires_fresh_login};
+use super::pages::render_login_form;
+use super::request::{parse_login_query, refuse_login};
+use super::session::live_session;
+use super::single_sign_on::login_with_cookie;
+use super::warn::ConsentResponse;
 use crate::sign_in::Sso;
 use crate::sign_in::request::{HttpRequest, RequestContext};
-use castor_config::Config;
+use callback::handle_idp_response;
+use castor_cluster::tickets::Session;
 use castor_config::upstream::UpstreamProtocolConfig;
+use castor_server::Peer;
+use castor_upstream::{
+    CallbackMessage, LOGOUT_PARAMETER, NAME_PARAMETER, UpstreamProvider, UpstreamRequest,
+};
 use castor_web::form::{self, Form};
 use castor_web::headers::CspOptions;
 use castor_web::pages::{ErrorPageKind, Page};
 use castor_web::paths::{CLIENT_REDIRECT, LOGIN_CALLBACK, SP_METADATA, SP_PROVIDER_METADATA};
-
-pub(in crate::sign_in) use logout::idp_logout_hop;
-pub(super) use selection::MethodSelection;
-
-/// The feature that a node advertises if it supports sessions from external IdPs.
-pub(in crate::sign_in) const UPSTREAM_FEATURE: &str = "upstream";
+use castor_web::routing::{get, post};
+use logout::{handle_idp_logout, handle_idp_logout_request};
 
 /// Marks a form that Castor's own page has posted again.
 const REPOSTED_PARAMETER: &str = "posted_again";
 /// Applies unless `http.max_body` is larger.
 const MAX_SAML_BODY_BYTES: usize = 1 << 20;
-/// Asks the IdP to let the user choose another account.
-const OTHER_ACCOUNT_PARAMETER: &str = "other_account";
 /// Every authentication response has at least one of these parameters.
 const RESPONSE_PARAMETERS: [&str; 5] = ["state", "code", "error", "ticket", "SAMLResponse"];
+/// The parameter in links from `castor accounts test --upstream`.
+const TRIAL_PARAMETER: &str = "trial";
+const MAX_TRIAL_ID_BYTES: usize = 64;
 
 /// Returns the routes for delegated login.
 pub fn router(sso: &Arc<Sso>) -> Router {
@@ -89,11 +89,7 @@ pub(super) fn provider_from_query(request: &HttpRequest) -> Option<Arc<UpstreamP
 async fn client_redirect(request: HttpRequest) -> Response {
     let context = request.context();
     match provider_from_query(&request) {
-        Some(provider) => {
-            context
-                .start_upstream_login(&provider, request.head.uri.query())
-                .await
-        }
+        Some(provider) => start_upstream_login(&context, &provider, request.head.uri.query()).await,
         None => context.error_with_status(StatusCode::FORBIDDEN, ErrorPageKind::NotFound),
     }
 }
@@ -136,7 +132,7 @@ pub(super) async fn handle_callback(
     };
     let (query, form) = match (request.query(), Form::parse(&body)) {
         (Ok(query), Ok(form)) => (query, form),
-        (Err(error), _) | (_, Err(error)) => return context.refuse_login(&error.into()),
+        (Err(error), _) | (_, Err(error)) => return refuse_login(&context, &error.into()),
     };
     let peer = request.head.extensions.get::<Peer>().filter(|_| is_by_path);
     let message = CallbackMessage {
@@ -146,90 +142,91 @@ pub(super) async fn handle_callback(
         connection: peer.map(|peer| (context.headers, peer.ip())),
     };
     if logout::is_logout_request(&message) {
-        context
-            .handle_idp_logout_request(provider, &message, &request.head.method)
-            .await
-    } else if is_posted && !query.has(REPOSTED_PARAMETER) && !context.has_required_cookie(&message)
+        handle_idp_logout_request(&context, provider, &message, &request.head.method).await
+    } else if is_posted
+        && !query.has(REPOSTED_PARAMETER)
+        && !has_required_cookie(context.headers, &message)
     {
-        context.repost_form(&request.head.uri, &form)
+        repost_form(&context, &request.head.uri, &form)
     } else if message.has_any(&[LOGOUT_PARAMETER]) {
-        context.handle_idp_logout(provider, &message).await
+        handle_idp_logout(&context, provider, &message).await
     } else if is_posted || message.has_any(&RESPONSE_PARAMETERS) {
-        context.handle_idp_response(provider, &message).await
+        handle_idp_response(&context, provider, &message).await
     } else {
-        context
-            .start_upstream_login(provider, request.head.uri.query())
-            .await
+        start_upstream_login(&context, provider, request.head.uri.query()).await
     }
 }
 
-impl RequestContext<'_> {
-    fn upstream_context<'c>(&'c self, config: &'c Config) -> UpstreamContext<'c> {
-        UpstreamContext::new(&self.sso.outbound, base_url(config), self.date())
-    }
-
-    /// Returns the display name of an IdP in the language of the page.
-    pub fn provider_title(&self, provider: &UpstreamProvider) -> String {
-        let language = self.message("lang");
-        let language = language.split('-').next().unwrap_or_default();
-        let titles = provider.settings.title.as_ref().map(|titles| &titles.0);
-        let title = titles.and_then(|titles| {
-            titles
-                .get(language)
-                .or(titles.get("en"))
-                .or(titles.values().next())
-        });
-        title.map_or(provider.name(), String::as_str).to_owned()
-    }
-
-    fn send_browser(&self, message: BrowserMessage, title: &str) -> Response {
-        if message.form.is_empty() {
-            self.redirect(&message.url)
-        } else {
-            self.auto_post_page(&message.url, title, message.form)
-        }
-    }
-
-    /// Returns whether the request has the cookie that is needed to process this message.
-    fn has_required_cookie(&self, message: &CallbackMessage<'_>) -> bool {
-        let name = if message.has_any(&[LOGOUT_PARAMETER]) {
-            castor_web::cookies::LOGOUT_CHAIN
-        } else {
-            super::attempt::ATTEMPT_COOKIE
-        };
-        castor_web::cookies::values(self.headers, name)
-            .next()
-            .is_some()
-    }
-
-    /// Posts the form again from Castor's own page, because browsers withhold cookies from a
-    /// cross-site POST.
-    fn repost_form(&self, uri: &http::Uri, form: &Form) -> Response {
-        let query = uri.query().map(|query| format!("{query}&"));
-        let fields = form
-            .iter()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let page = Page::Post {
-            action: format!(
-                "{}?{}{REPOSTED_PARAMETER}",
-                uri.path(),
-                query.unwrap_or_default()
-            ),
-            service: self.sso.config.load().web.title.clone(),
-            fields: fields.collect(),
-        };
-        let needs = CspOptions {
-            // The service is not known until the state is consumed.
-            any_form_action: true,
-            script: true,
-            ..CspOptions::default()
-        };
-        self.page(StatusCode::OK, &page, &needs)
-    }
+/// Returns whether the request has the cookie that is needed to process this message.
+fn has_required_cookie(headers: &HeaderMap, message: &CallbackMessage<'_>) -> bool {
+    let name = if message.has_any(&[LOGOUT_PARAMETER]) {
+        castor_web::cookies::LOGOUT_CHAIN
+    } else {
+        ATTEMPT_COOKIE
+    };
+    castor_web::cookies::values(headers, name).next().is_some()
 }
 
-/// Returns `http.public_url`, which is always set if there are external IdPs.
-fn base_url(config: &Config) -> &str {
-    let url = config.http.public_url.as_ref();
-    url.map_or("", |url| url.0.as_str())
+/// Posts the form again from Castor's own page, because browsers withhold cookies from a
+/// cross-site POST.
+fn repost_form(context: &RequestContext<'_>, uri: &http::Uri, form: &Form) -> Response {
+    let query = uri.query().map(|query| format!("{query}&"));
+    let fields = form
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let page = Page::Post {
+        action: format!(
+            "{}?{}{REPOSTED_PARAMETER}",
+            uri.path(),
+            query.unwrap_or_default()
+        ),
+        service: context.sso.config.load().web.title.clone(),
+        fields: fields.collect(),
+    };
+    let needs = CspOptions {
+        // The service is not known until the state is consumed.
+        any_form_action: true,
+        script: true,
+        ..CspOptions::default()
+    };
+    context.page(StatusCode::OK, &page, &needs)
+}
+
+/// Handles a link to an IdP. An existing session from that IdP is reused.
+async fn start_upstream_login(
+    context: &RequestContext<'_>,
+    provider: &UpstreamProvider,
+    query: Option<&str>,
+) -> Response {
+    let request = match parse_login_query(context, query) {
+        Ok(request) => request,
+        Err(refusal) => return refuse_login(context, &refusal),
+    };
+    if !is_offered(&context.sso.tickets, &request, provider) {
+        return render_login_form(context, &request, None, "");
+    }
+    let trial = form::find_single(query.unwrap_or_default().as_bytes(), TRIAL_PARAMETER);
+    let trial = trial.filter(|id| id.len() <= MAX_TRIAL_ID_BYTES);
+    let session = live_session(context).await;
+    let is_from_provider =
+        |session: Session| session.tgt.principal.login.provider() == Some(provider.name());
+    let can_reuse = session.is_some_and(is_from_provider)
+        && !requires_fresh_login(&context.sso.tickets, &request, provider);
+    let other_account = form::find_single(
+        query.unwrap_or_default().as_bytes(),
+        OTHER_ACCOUNT_PARAMETER,
+    )
+    .is_some();
+    if request.gateway || can_reuse && trial.is_none() && !other_account {
+        return login_with_cookie(context, &request, ConsentResponse::NotPrompted).await;
+    }
+    let attempt = UpstreamAttempt {
+        trial,
+        request: UpstreamRequest {
+            other_account,
+            ..UpstreamRequest::default()
+        },
+        ..UpstreamAttempt::default()
+    };
+    redirect_to_idp(context, provider, &request, attempt).await
 }
