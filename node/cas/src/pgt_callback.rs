@@ -114,11 +114,9 @@ pub(crate) async fn deliver_pgt(
         gate::revoke_proxy_grant(context, &pgt.id).await;
         return PgtDelivery::Failed;
     }
-    context.audit(
-        AuditAction::ProxyGrantingTicketCreated,
-        Some(user.as_str()),
-        format!("{} for {}", pgt.id.masked(), redact_url(url)),
-    );
+    let message = format!("{} for {}", pgt.id.masked(), redact_url(url));
+    let action = AuditAction::ProxyGrantingTicketCreated;
+    context.audit(action, Some(user.as_str()), message);
     PgtDelivery::Delivered(pgt.iou)
 }
 

@@ -79,12 +79,8 @@ impl SamlIdp {
         let consumer = select_acs(&sp.metadata, &request, received.is_ecp);
         let (acs_url, is_supported) = match consumer {
             Ok((consumer, is_supported)) => (consumer.location.clone(), is_supported),
-            Err(EndpointSelectionError::UnknownAcs) => {
-                return Err(audit_untrusted(
-                    context,
-                    &sp,
-                    &EndpointSelectionError::UnknownAcs,
-                ));
+            Err(error @ EndpointSelectionError::UnknownAcs) => {
+                return Err(audit_untrusted(context, &sp, &error));
             }
             Err(error) => return Err(malformed(&error)),
         };
@@ -100,35 +96,13 @@ impl SamlIdp {
                 SamlStatusDetail::UnsupportedBinding,
                 message,
             ))
-        } else if let Err(cause) = &format {
-            let requested = request.name_id_format.as_deref().unwrap_or_default();
-            let message = format!("the NameID format {requested} is not available for it: {cause}");
-            Some((
-                SamlStatusCode::Requester,
-                SamlStatusDetail::InvalidNameIdPolicy,
-                message,
-            ))
-        } else if contexts.is_none() {
-            let classes = request.context.iter().flat_map(|context| &context.classes);
-            let classes: Vec<&str> = classes.map(String::as_str).collect();
-            let message = format!(
-                "unsupported authentication context: {}",
-                classes.join(" or ")
-            );
-            Some((
-                SamlStatusCode::Responder,
-                SamlStatusDetail::NoAuthnContext,
-                message,
-            ))
-        } else if request.force_authn && request.is_passive && !received.is_ecp {
-            let message = "its request sets both ForceAuthn and IsPassive".to_owned();
-            Some((
-                SamlStatusCode::Responder,
-                SamlStatusDetail::NoPassive,
-                message,
-            ))
         } else {
-            None
+            find_unmet_requirement(
+                &request,
+                format.as_ref().err(),
+                contexts.is_some(),
+                received.is_ecp,
+            )
         };
         if let Some((_, _, message)) = &failure {
             let cause = RefusalDetails::new(RefusalReason::SamlNotPossible, Some(entity_id))
@@ -187,6 +161,45 @@ impl SamlIdp {
             sp,
             is_signed,
         })
+    }
+}
+
+/// Returns the status and the audit text if the request has a requirement that Castor cannot meet.
+fn find_unmet_requirement(
+    request: &AuthnRequest,
+    format_error: Option<impl std::fmt::Display>,
+    has_context: bool,
+    is_ecp: bool,
+) -> Option<(SamlStatusCode, SamlStatusDetail, String)> {
+    if let Some(cause) = format_error {
+        let requested = request.name_id_format.as_deref().unwrap_or_default();
+        let message = format!("the NameID format {requested} is not available for it: {cause}");
+        Some((
+            SamlStatusCode::Requester,
+            SamlStatusDetail::InvalidNameIdPolicy,
+            message,
+        ))
+    } else if !has_context {
+        let classes = request.context.iter().flat_map(|context| &context.classes);
+        let classes: Vec<&str> = classes.map(String::as_str).collect();
+        let message = format!(
+            "unsupported authentication context: {}",
+            classes.join(" or ")
+        );
+        Some((
+            SamlStatusCode::Responder,
+            SamlStatusDetail::NoAuthnContext,
+            message,
+        ))
+    } else if request.force_authn && request.is_passive && !is_ecp {
+        let message = "its request sets both ForceAuthn and IsPassive".to_owned();
+        Some((
+            SamlStatusCode::Responder,
+            SamlStatusDetail::NoPassive,
+            message,
+        ))
+    } else {
+        None
     }
 }
 

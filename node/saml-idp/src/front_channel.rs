@@ -181,14 +181,7 @@ impl SamlIdp {
                         issuer: sp.idp_entity_id(&issuer),
                     },
                     in_response_to: Some(request),
-                    status: if is_partial {
-                        SamlStatus::failure(
-                            SamlStatusCode::Success,
-                            SamlStatusDetail::PartialLogout,
-                        )
-                    } else {
-                        SamlStatus::SUCCESS
-                    },
+                    status: logout_status(is_partial),
                     signed: false,
                 };
                 let message = OutgoingMessage {
@@ -204,5 +197,13 @@ impl SamlIdp {
         };
         let name = sp.display_name(&context.languages());
         Some(LogoutHop { url, name, form })
+    }
+}
+
+fn logout_status(is_partial: bool) -> SamlStatus {
+    if is_partial {
+        SamlStatus::failure(SamlStatusCode::Success, SamlStatusDetail::PartialLogout)
+    } else {
+        SamlStatus::SUCCESS
     }
 }

@@ -159,6 +159,16 @@ impl SamlIdp {
         if !has_cookies {
             return render_repost_form(context, received);
         }
+        self.perform_logout(context, logout, received).await
+    }
+
+    /// Ends the session that a valid request identifies. An unsigned request needs confirmation.
+    async fn perform_logout(
+        &self,
+        context: &RequestContext<'_>,
+        logout: ReceivedLogout,
+        received: &RedirectMessage,
+    ) -> Response {
         let cookie = context.read_session_cookie();
         let session = match cookie.id_for_logout() {
             Some(id) => gate::find_session(context, id).await,

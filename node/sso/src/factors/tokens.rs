@@ -516,26 +516,8 @@ impl MfaManager {
                 .as_mut()
                 .filter(|stored| stored.authenticator_id == authenticator_id);
             let stored = stored.ok_or(CodeVerification::Invalid)?;
-            match check(stored) {
-                TokenVerification::Valid(clock) => {
-                    stored.clock = clock;
-                    stored.used_by.clone_from(&attempt_id);
-                    stored.used_at = date;
-                    Ok(CodeVerification::Valid)
-                }
-                TokenVerification::Repeated
-                    if stored.used_by == attempt_id && date < stored.used_at + RETRY_WINDOW_MS =>
-                {
-                    Ok(CodeVerification::Valid)
-                }
-                TokenVerification::NeedsResync(clock) => {
-                    stored.clock = clock;
-                    Ok(CodeVerification::Invalid)
-                }
-                TokenVerification::Repeated | TokenVerification::Invalid => {
-                    Err(CodeVerification::Invalid)
-                }
-            }
+            let verification = check(stored);
+            record_token_use(stored, verification, &attempt_id, date)
         };
         match self
             .update_document(token_document_id(serial), SYSTEM_AUTHOR, || None, consume)
@@ -547,5 +529,32 @@ impl MfaManager {
                 CodeVerification::Unavailable
             }
         }
+    }
+}
+
+/// Updates a token after a code was verified. `Err` means that there is nothing to store.
+fn record_token_use(
+    stored: &mut StoredToken,
+    verification: TokenVerification,
+    attempt_id: &str,
+    date: u64,
+) -> Result<CodeVerification, CodeVerification> {
+    match verification {
+        TokenVerification::Valid(clock) => {
+            stored.clock = clock;
+            attempt_id.clone_into(&mut stored.used_by);
+            stored.used_at = date;
+            Ok(CodeVerification::Valid)
+        }
+        TokenVerification::Repeated
+            if stored.used_by == attempt_id && date < stored.used_at + RETRY_WINDOW_MS =>
+        {
+            Ok(CodeVerification::Valid)
+        }
+        TokenVerification::NeedsResync(clock) => {
+            stored.clock = clock;
+            Ok(CodeVerification::Invalid)
+        }
+        TokenVerification::Repeated | TokenVerification::Invalid => Err(CodeVerification::Invalid),
     }
 }

@@ -1,5 +1,6 @@
 //! Checks credentials, with the same throttle and the same audit events for the login form and for REST clients.
 
+use castor_proto::ids::WallMs;
 use zeroize::Zeroizing;
 
 use super::gate::{self, LoginStart};
@@ -78,8 +79,30 @@ pub(super) async fn verify_credentials(
         Ok(attempt) => attempt,
         Err(throttled) => return CredentialResult::Throttled(throttled),
     };
+    authenticate(
+        context,
+        &credential,
+        attempt,
+        service,
+        started_at,
+        revoked_at,
+    )
+    .await
+}
+
+/// Checks a password that the throttle has admitted, and records the result. `revoked_at` is the
+/// user's latest revocation when the login started.
+async fn authenticate(
+    context: &RequestContext<'_>,
+    credential: &PasswordCredential,
+    attempt: ThrottleAttempt,
+    service: Option<&str>,
+    started_at: WallMs,
+    revoked_at: WallMs,
+) -> CredentialResult {
+    let username = credential.username();
     context.audit(AuditAction::AuthenticationEventTriggered, None, "password");
-    match context.sso.authn.authenticate(&credential).await {
+    match context.sso.authn.authenticate(credential).await {
         AuthnOutcome::Accepted {
             principal,
             handler,

@@ -348,17 +348,13 @@ impl<'a> TokenUse<'a> {
             issued_at: granted.created,
             is_session_outdated: false,
         });
-        let (mut result, _) = self
-            .authorize(
-                PresentedToken {
-                    grant,
-                    origin,
-                    scopes,
-                    expires_at: None,
-                },
-                false,
-            )
-            .await?;
+        let token = PresentedToken {
+            grant,
+            origin,
+            scopes,
+            expires_at: None,
+        };
+        let (mut result, _) = self.authorize(token, false).await?;
         if !client.settings.grants.contains(&GrantType::RefreshToken) {
             return Ok(result);
         }

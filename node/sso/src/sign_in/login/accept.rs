@@ -277,34 +277,16 @@ async fn handle_submission(context: &RequestContext<'_>, submission: LoginSubmis
         FormEvent::Decline => return decline_consent(context, &request, failure).await,
         _ => {}
     }
-    match failure {
-        None => {}
-        Some(LoginFailure::Origin) => return refuse_origin(context, &request, username.as_str()),
-        Some(failure) => {
-            if matches!(
-                event,
-                FormEvent::ShowPasswordForm | FormEvent::ChangePassword
-            ) {
-                let failure = Some(NewPasswordFailure::Expired);
-                return render_password_form(
-                    context,
-                    &request,
-                    username.as_str(),
-                    options,
-                    None,
-                    failure,
-                );
-            }
-            let reused = match failure {
-                LoginFailure::Expired => {
-                    reuse_concurrent_session(context, &request, username.as_str()).await
-                }
-                _ => None,
-            };
-            return reused.unwrap_or_else(|| {
-                render_login_form(context, &request, Some(failure), username.as_str())
-            });
-        }
+    if let Some(failure) = failure {
+        return reject_form(
+            context,
+            &request,
+            event,
+            failure,
+            username.as_str(),
+            options,
+        )
+        .await;
     }
     match event {
         FormEvent::Submit | FormEvent::Proceed | FormEvent::Decline => {}
@@ -330,6 +312,33 @@ async fn handle_submission(context: &RequestContext<'_>, submission: LoginSubmis
         Some(form) => Box::pin(accept_passkey(context, &request, &form, options)).await,
         None => accept_password(context, &request, &username, &password, options).await,
     }
+}
+
+/// Responds to a form that is malformed, expired or from another site.
+async fn reject_form(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    event: FormEvent,
+    failure: LoginFailure,
+    username: &str,
+    options: LoginOptions,
+) -> Response {
+    if failure == LoginFailure::Origin {
+        return refuse_origin(context, request, username);
+    }
+    if matches!(
+        event,
+        FormEvent::ShowPasswordForm | FormEvent::ChangePassword
+    ) {
+        let failure = Some(NewPasswordFailure::Expired);
+        return render_password_form(context, request, username, options, None, failure);
+    }
+    if failure == LoginFailure::Expired
+        && let Some(response) = reuse_concurrent_session(context, request, username).await
+    {
+        return response;
+    }
+    render_login_form(context, request, Some(failure), username)
 }
 
 async fn accept_password(

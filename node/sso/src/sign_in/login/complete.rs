@@ -63,13 +63,7 @@ pub(super) async fn establish_session(
     // A user who enrolled a factor right after the login also entered the password for this
     // service.
     let is_new = is_own_login || has_new_login(context, target).await;
-    let needs_consent = match target {
-        Some(target) => {
-            let (user, now) = (&new.principal, context.sso.tickets.now());
-            missing_consent(context, target, user, now).await.is_some()
-        }
-        None => false,
-    };
+    let needs_consent = needs_consent(context, target, &new.principal).await;
     let to = target.filter(|_| page.is_none() && !needs_consent && is_new == earlier.is_none());
     let to = to.map(LoginTarget::destination);
     let CreatedSession { session, ticket } =
@@ -104,13 +98,34 @@ pub(super) async fn establish_session(
         None => clear_new_login_cookie(context.headers),
     };
     set_cookie(&mut response, new_login);
-    set_cookie(&mut response, session_cookie(context, &session, None));
-    set_cookie(&mut response, warn_cookie(context, options.warn, &session));
+    set_session_cookies(context, &mut response, &session, options.warn);
+    response
+}
+
+async fn needs_consent(
+    context: &RequestContext<'_>,
+    target: Option<&LoginTarget>,
+    user: &User,
+) -> bool {
+    let Some(target) = target else {
+        return false;
+    };
+    let now = context.sso.tickets.now();
+    missing_consent(context, target, user, now).await.is_some()
+}
+
+fn set_session_cookies(
+    context: &RequestContext<'_>,
+    response: &mut Response,
+    session: &Session,
+    warn: bool,
+) {
+    set_cookie(response, session_cookie(context, session, None));
+    set_cookie(response, warn_cookie(context, warn, session));
     set_cookie(
-        &mut response,
+        response,
         last_idp_cookie(context.headers, &session.tgt.principal),
     );
-    response
 }
 
 fn bind_verified_factor(sso: &Sso, user: &User) {

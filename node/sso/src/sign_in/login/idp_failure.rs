@@ -33,20 +33,9 @@ pub(super) fn render_upstream_failure(
         };
         return finish_trial(context, provider, id, trial);
     }
-    context
-        .sso
-        .upstreams
-        .record_login_result(provider, Some(&failure), context.date());
     let cause = failure.kind;
     let (reason, status) = classify(cause);
-    let message = format!("{}: {}", provider.name(), failure.detail);
-    let details = RefusalDetails::new(reason, request.service_address()).with_detail(&message);
-    context.audit_refusal(
-        AuditAction::AuthenticationFailed,
-        failure.user.as_deref(),
-        message,
-        details,
-    );
+    record_failure(context, provider, request, &failure, reason);
     let provider_count = offered_providers(context.sso, request).len();
     let has_choice =
         provider_count > 1 || offers_password(&context.sso.config.load(), request, provider_count);
@@ -91,6 +80,25 @@ pub(super) fn render_upstream_failure(
         &Page::Upstream(Box::new(page)),
         &CspOptions::default(),
     )
+}
+
+fn record_failure(
+    context: &RequestContext<'_>,
+    provider: &UpstreamProvider,
+    request: &LoginRequest,
+    failure: &UpstreamError,
+    reason: RefusalReason,
+) {
+    let upstreams = &context.sso.upstreams;
+    upstreams.record_login_result(provider, Some(failure), context.date());
+    let message = format!("{}: {}", provider.name(), failure.detail);
+    let details = RefusalDetails::new(reason, request.service_address()).with_detail(&message);
+    context.audit_refusal(
+        AuditAction::AuthenticationFailed,
+        failure.user.as_deref(),
+        message,
+        details,
+    );
 }
 
 /// Stores the result of a test login for its command, and renders a confirmation.

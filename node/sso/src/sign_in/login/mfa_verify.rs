@@ -82,6 +82,18 @@ pub(super) async fn accept_mfa_form(
             render_login_form(context, request, Some(LoginFailure::Expired), "")
         });
     }
+    verify_mfa_form(context, request, form, pending, earlier, &browser).await
+}
+
+/// Handles the form of a valid attempt. `browser` is the value of the attempt cookie.
+async fn verify_mfa_form(
+    context: &RequestContext<'_>,
+    request: &LoginRequest,
+    form: MfaForm,
+    mut pending: PendingMfa,
+    earlier: Option<PreviousSession>,
+    browser: &str,
+) -> Response {
     let (factors, record) = match load_mfa_record(context, &pending.user.name) {
         Ok(loaded) => loaded,
         Err(refusal) => return *refusal,
@@ -103,8 +115,7 @@ pub(super) async fn accept_mfa_form(
     {
         return render_denial(context, request, &denial);
     }
-    let result = verify_factor(context, &factors, &record, &pending, factor, &form);
-    let result = result.await;
+    let result = verify_factor(context, &factors, &record, &pending, factor, &form).await;
     notify_code_result(
         context,
         &record,
@@ -129,7 +140,7 @@ pub(super) async fn accept_mfa_form(
         CodeVerification::EnrollmentCode => {
             pending.setup = Some(derive_enrollment_secrets(
                 &context.sso.tickets,
-                &browser,
+                browser,
                 &pending.user.name,
                 &record,
             ));

@@ -18,7 +18,7 @@ use crate::sign_in::logout::{LogoutInitiator, end_session};
 use crate::sign_in::logout_page::LogoutOutcome;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
-use castor_upstream::{CallbackMessage, LOGOUT_PARAMETER, UpstreamProvider};
+use castor_upstream::{CallbackMessage, LOGOUT_PARAMETER, UpstreamError, UpstreamProvider};
 use castor_web::cookies::SessionCookie;
 use castor_web::pages::ErrorPageKind;
 use castor_web::{headers, prefetch};
@@ -78,17 +78,7 @@ pub(super) async fn handle_idp_logout_request(
         .await
     {
         Ok(logout) => logout,
-        Err(failure) => {
-            let detail = format!(
-                "{}: a request to sign out: {}",
-                provider.name(),
-                failure.detail
-            );
-            let details =
-                RefusalDetails::new(RefusalReason::UpstreamInvalid, None).with_detail(&detail);
-            context.audit_refusal(AuditAction::AuthenticationFailed, None, detail, details);
-            return context.error(ErrorPageKind::BadRequest);
-        }
+        Err(failure) => return refuse_logout_request(context, provider, &failure),
     };
     if is_limited {
         limiter.release(unshared_client_address(context));
@@ -126,4 +116,19 @@ pub(super) async fn handle_idp_logout_request(
             response
         }
     }
+}
+
+fn refuse_logout_request(
+    context: &RequestContext<'_>,
+    provider: &UpstreamProvider,
+    failure: &UpstreamError,
+) -> Response {
+    let detail = format!(
+        "{}: a request to sign out: {}",
+        provider.name(),
+        failure.detail
+    );
+    let details = RefusalDetails::new(RefusalReason::UpstreamInvalid, None).with_detail(&detail);
+    context.audit_refusal(AuditAction::AuthenticationFailed, None, detail, details);
+    context.error(ErrorPageKind::BadRequest)
 }
