@@ -1,6 +1,7 @@
 //! Tests the commands for the service definitions and settings that the cluster stores.
 
 use serde_json::{Value, json};
+use std::os::unix::fs::MetadataExt as _;
 
 use crate::support::{ClusterDir, CommandOutput, NodeProcess, castor, castor_with_input};
 
@@ -248,6 +249,7 @@ fn import_needs_confirmation_to_replace_definition() {
     cli.put(&definition(7001, "Wiki", "wiki"));
     let folder = cli.dir.path_string("exported");
     cli.run_ok(&["services", "export", &folder]);
+    assert_eq!(std::fs::metadata(&folder).unwrap().mode() & 0o777, 0o700);
     let preview = cli.run_ok(&["services", "import", &folder, "--dry-run"]);
     assert!(preview.contains("same"), "{preview}");
     let repeated = cli.run(&["services", "import", &folder]);

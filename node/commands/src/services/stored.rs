@@ -2,6 +2,7 @@
 //! stored in the cluster.
 
 use std::collections::{BTreeSet, HashMap};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -409,7 +410,11 @@ fn print_preview(planned: &[DocumentDiff], json: bool) -> CommandResult {
 
 pub(super) fn export(args: &ExportServicesArgs) -> CommandResult {
     let stored = documents::fetch_all(&AdminClient::new(&args.node)?, SERVICES)?;
-    std::fs::create_dir_all(&args.folder)?;
+    // Definitions can contain client secrets. The files stay readable, so that a node can use copies.
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&args.folder)?;
     let mut names = Vec::new();
     for item in &stored {
         let (Some(text), Some(outline)) = (item.content.as_deref(), parse_outline(item)) else {
