@@ -27,6 +27,7 @@ use castor_proto::seal::{
 use castor_proto::ticket::{
     BodySummary, IdKeys, IdParts, Payload, Principal, Tgt, TicketBody, TicketId, TicketKind,
 };
+use castor_proto::time::{TicketTime, WallMs};
 use castor_proto::version::CURRENT;
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, aead::AeadInOut as _};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
@@ -58,8 +59,8 @@ fn body(sequence: u64) -> TicketBody {
     };
     TicketBody {
         id: TicketId::build(&parts, &keys),
-        created: 1_800_000_000_000,
-        hard_expiry: 1_800_028_800_000,
+        created: TicketTime::from_millis(1_800_000_000_000),
+        hard_expiry: TicketTime::from_millis(1_800_028_800_000),
         idle_ms: 7_200_000,
         ancestors: Vec::new(),
         view: Vec::new(),
@@ -69,7 +70,7 @@ fn body(sequence: u64) -> TicketBody {
                 attributes: (0..10).map(attribute).collect(),
                 id: user.clone(),
             },
-            authenticated_at: 1_800_000_000_000,
+            authenticated_at: TicketTime::from_millis(1_800_000_000_000),
             handler: "bench".into(),
             remember_me: false,
             client_address: "192.0.2.7".into(),
@@ -152,7 +153,12 @@ fn batches(criterion: &mut Criterion) {
 }
 
 fn envelopes(criterion: &mut Criterion) {
-    let ring = KeyRing::new(None, ClusterKey::new(KeyId(1), [1; 32].into(), 0), None).unwrap();
+    let ring = KeyRing::new(
+        None,
+        ClusterKey::new(KeyId(1), [1; 32].into(), WallMs::ZERO),
+        None,
+    )
+    .unwrap();
     let signer = NodeSigner::from_seed(&[2; 32]).unwrap();
     let (sender, receiver) = (node("node-a"), node("node-b"));
     let (cluster, incarnation) = (ClusterTag::from_name("bench"), Incarnation([4; 16]));

@@ -9,9 +9,10 @@
 use std::sync::Arc;
 
 use crate::codec::{self, SchemaRead, SchemaWrite};
-use crate::ids::{ClaimId, TicketTime};
+use crate::ids::ClaimId;
 use crate::limits;
 use crate::ticket::{TicketKey, TicketKind};
+use crate::time::TicketTime;
 
 /// Identifies a visited service within a session. It is a hash of the registered service and the
 /// URL.
@@ -271,7 +272,7 @@ impl Entry {
             kind,
             hard_expiry,
             body: None,
-            last_used: 0,
+            last_used: TicketTime::ZERO,
             services: Vec::new(),
             watermarks: Vec::new(),
             destroyed: None,
@@ -297,20 +298,25 @@ impl Entry {
     /// Returns the state of an OAuth grant's newest refresh token.
     pub fn refresh_state(&self) -> RefreshState {
         RefreshState {
-            number: self.watermark(RefreshState::NUMBER).unwrap_or(0),
-            since: self.watermark(RefreshState::SINCE).unwrap_or(0),
+            number: self
+                .watermark(RefreshState::NUMBER)
+                .map_or(0, TicketTime::as_millis),
+            since: self
+                .watermark(RefreshState::SINCE)
+                .unwrap_or(TicketTime::ZERO),
         }
     }
 
     /// Records a rotation of the refresh token.
     pub fn set_refresh_state(&mut self, state: RefreshState) {
         self.watermarks = vec![
-            (RefreshState::NUMBER, state.number),
+            // The number is not a time, but is joined in the same way.
+            (RefreshState::NUMBER, TicketTime::from_millis(state.number)),
             (RefreshState::SINCE, state.since),
         ];
     }
 
-    fn watermark(&self, key: ServiceKey) -> Option<u64> {
+    fn watermark(&self, key: ServiceKey) -> Option<TicketTime> {
         let index = self
             .watermarks
             .binary_search_by_key(&key, |(key, _)| *key)
@@ -408,7 +414,7 @@ impl Entry {
 
     /// Checks the limits and ordering of a decoded entry.
     pub fn is_valid(&self) -> bool {
-        let in_range = |time: TicketTime| time <= limits::MAX_WALL_MS;
+        let in_range = |time: TicketTime| time <= limits::MAX_TICKET_TIME;
         in_range(self.hard_expiry)
             && in_range(self.last_used)
             && self.services.iter().all(|(_, s)| in_range(s.stamp))

@@ -8,8 +8,9 @@
 //! password into that field.
 
 use crate::codec::{SchemaRead, SchemaWrite};
-use crate::ids::{Incarnation, WallMs};
+use crate::ids::Incarnation;
 use crate::limits;
+use crate::time::TicketTime;
 
 /// The time span of one counter.
 pub const MINUTE_MS: u64 = 60_000;
@@ -51,7 +52,7 @@ pub struct FailureCount {
     /// How many of them have been cleared.
     pub forgiven: u32,
     /// When the latest of them happened.
-    pub last: WallMs,
+    pub last: TicketTime,
 }
 
 impl FailureCount {
@@ -76,13 +77,13 @@ pub type FailureCounter = (FailureCounterId, FailureCount);
 
 /// Converts a time to minutes since the Unix epoch.
 #[must_use]
-pub fn minute_of(time: WallMs) -> u32 {
-    u32::try_from(time / MINUTE_MS).unwrap_or(u32::MAX)
+pub fn minute_of(time: TicketTime) -> u32 {
+    u32::try_from(time.as_millis() / MINUTE_MS).unwrap_or(u32::MAX)
 }
 
 pub(crate) fn are_valid(counters: &[FailureCounter]) -> bool {
     let is_valid = |(id, value): &FailureCounter| {
-        value.last <= limits::MAX_WALL_MS
+        value.last <= limits::MAX_TICKET_TIME
             && value.count > 0
             && value.forgiven <= value.count
             && id.minute == minute_of(value.last)

@@ -8,13 +8,6 @@ use std::sync::Arc;
 
 use crate::codec::{SchemaRead, SchemaWrite};
 
-/// Milliseconds since the Unix epoch.
-pub type WallMs = u64;
-
-/// A point in the cluster's ticket time, by which tickets expire (rule 10). It is in milliseconds
-/// and starts out as a [`WallMs`], but does not follow jumps of a host's clock.
-pub type TicketTime = u64;
-
 /// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart.
 /// Cloning does not allocate, because every message and view contains names.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]

@@ -28,5 +28,6 @@ pub mod rounds;
 pub mod seal;
 pub mod text;
 pub mod ticket;
+pub mod time;
 pub mod version;
 pub mod voters;

@@ -4,6 +4,8 @@
 //! before memory is allocated. The relations between the limits are asserted at compile time.
 //! Timeouts and queue sizes are defined where they are used.
 
+use crate::time::TicketTime;
+
 /// The maximum payload of a frame, which a receiver may have to buffer for each open stream. With 3
 /// lanes and 29 peers, that is 348 MiB in the worst case. In practice it is far less, because
 /// senders end a batch at [`MAX_BATCH_BYTES`].
@@ -137,7 +139,7 @@ const _: () = assert!(2 * MAX_NODES <= MAX_MEMBERS);
 const _: () = assert!(MAX_HELLO_BYTES < MAX_FRAME_BYTES && MAX_GOSSIP_BYTES < MAX_FRAME_BYTES);
 
 /// The latest accepted time, which is in the year 2527. The sum of two such times cannot overflow.
-pub const MAX_WALL_MS: u64 = 1 << 44;
+pub const MAX_TICKET_TIME: TicketTime = TicketTime::from_millis(1 << 44);
 
 /// The highest sequence number of a stream.
 pub const MAX_SEQUENCE: u64 = 1 << 62;

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::delta::{Entry, ServiceKey, ServiceUse};
 use crate::failures::{self, FailureCounter};
-use crate::ids::{Ballot, ClaimId, Member, WallMs};
+use crate::ids::{Ballot, ClaimId, Member};
 use crate::limits;
 use crate::rounds::{DigestQuery, DigestResponse, ReplicationPosition};
 use crate::ticket::{TicketKey, TicketKind};
+use crate::time::TicketTime;
 
 /// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
@@ -109,8 +110,8 @@ pub enum PeerMessage {
     Pong {
         /// Echoed from the `Ping`.
         sent: u64,
-        /// The responder's clock, in milliseconds.
-        wall: WallMs,
+        /// The responder's ticket time.
+        wall: TicketTime,
         /// The responder's phase. Responses can be reordered, so only a bootstrapping node uses it.
         phase: Phase,
     },
@@ -187,7 +188,7 @@ pub enum PeerMessage {
         /// Its kind.
         kind: TicketKind,
         /// Its hard expiry.
-        hard_expiry: WallMs,
+        hard_expiry: TicketTime,
         /// The claim.
         claim: ClaimId,
     },
@@ -371,7 +372,7 @@ impl PeerMessage {
     /// Checks the limits of a decoded message.
     pub fn is_valid(&self) -> bool {
         let valid_seq = |number: &u64| *number <= limits::MAX_SEQUENCE;
-        let valid_time = |time: &WallMs| *time <= limits::MAX_WALL_MS;
+        let valid_time = |time: &TicketTime| *time <= limits::MAX_TICKET_TIME;
         match self {
             Self::Ping { sent, .. } => valid_seq(sent),
             Self::Pong {
@@ -443,7 +444,7 @@ fn check_entries(entries: &[Entry]) -> bool {
 
 fn check_visited(visited: &[(TicketKey, Vec<(ServiceKey, ServiceUse)>)]) -> bool {
     let in_limits = |(_, service): &(ServiceKey, ServiceUse)| {
-        service.stamp <= limits::MAX_WALL_MS
+        service.stamp <= limits::MAX_TICKET_TIME
             && service.url.len() <= limits::MAX_SERVICE_URL_BYTES
             && service.ticket.len() <= crate::ticket::TicketId::MAX
     };

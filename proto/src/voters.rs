@@ -3,8 +3,9 @@
 //! The encoded forms are on disks and on the wire, so fields and variants keep their order.
 
 use crate::codec::{SchemaRead, SchemaWrite};
-use crate::ids::{Ballot, Member, NodeName, WallMs};
+use crate::ids::{Ballot, Member, NodeName};
 use crate::limits::MAX_VIEW_SIZE;
+use crate::time::WallMs;
 
 /// A set of voter names, sorted and without duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]

@@ -15,6 +15,7 @@ mod common;
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 use castor_replication::engine::{Command, Reply, TicketStore};
 
 use common::{SingleNode, resident_bytes, session, user_name};
@@ -101,7 +102,7 @@ fn main() {
         let destroy = Command::Destroy {
             key,
             kind: TicketKind::Tgt,
-            hard_expiry: node.mono + 1,
+            hard_expiry: TicketTime::from_millis(node.mono + 1),
             reason: DestroyReason::Logout,
         };
         assert!(matches!(node.execute(destroy), Reply::Destroyed(_)));

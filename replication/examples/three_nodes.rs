@@ -136,7 +136,7 @@ fn new_session(user: &str) -> NewReusableTicket {
                 id: user.to_owned(),
                 attributes: Vec::new(),
             },
-            authenticated_at: wall_ms(),
+            authenticated_at: wall_ms().to_ticket_time(0),
             handler: "example".into(),
             remember_me: false,
             client_address: "192.0.2.7".into(),

@@ -7,8 +7,9 @@ use std::path::Path;
 
 use super::*;
 use castor_config::types::{AuditOutput, SyslogTarget};
+use castor_proto::time::WallMs;
 
-const WHEN_MS: u64 = 1_782_864_000_123;
+const WHEN_MS: WallMs = WallMs::from_millis(1_782_864_000_123);
 
 fn config(output: AuditOutput) -> castor_config::AuditConfig {
     let mut config = castor_config::Config::defaults().unwrap().audit;

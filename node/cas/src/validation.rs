@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use castor_proto::ticket::{Payload, TicketId};
+use castor_proto::time::WallMs;
 
 use crate::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
 use crate::pgt_callback::PgtDelivery;
@@ -178,7 +179,7 @@ async fn validate_and_record(
                 ticket: id.is_ok().then_some(masked),
                 age_ms: info
                     .as_ref()
-                    .map(|info| context.sso.replica.now().saturating_sub(info.created)),
+                    .map(|info| context.sso.replica.now().millis_since(info.created)),
                 ..RefusalDetails::new(failure.reason, Some(service))
             };
             context.audit_refusal(
@@ -291,7 +292,7 @@ pub(crate) fn truncate_url(url: &str) -> &str {
 }
 
 /// Formats a time as clients expect it: UTC, with milliseconds and `Z`.
-pub(crate) fn iso_8601(wall_ms: u64) -> String {
+pub(crate) fn iso_8601(wall_ms: WallMs) -> String {
     format!("{:.3}", clock::timestamp(wall_ms))
 }
 
@@ -301,7 +302,10 @@ mod tests {
 
     #[test]
     fn times_are_plain_iso_8601_in_utc() {
-        assert_eq!(iso_8601(1_795_195_800_123), "2026-11-20T17:30:00.123Z");
-        assert_eq!(iso_8601(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(
+            iso_8601(WallMs::from_millis(1_795_195_800_123)),
+            "2026-11-20T17:30:00.123Z"
+        );
+        assert_eq!(iso_8601(WallMs::ZERO), "1970-01-01T00:00:00.000Z");
     }
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use castor_proto::codec;
-use castor_proto::ids::{NodeName, WallMs};
+use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::{Code, OneTimeToken, Value, VoteReport};
 use serde::{Deserialize, Serialize};
@@ -117,10 +118,14 @@ mod tests {
             },
             voters: u64::MAX,
             horizon: 3,
-            deleted: (4, 5),
+            deleted: (4, WallMs::from_millis(5)),
             voted: vec![
                 OneTimeToken::Code(Code { of, step }),
-                OneTimeToken::Value(Value { of, since, until }),
+                OneTimeToken::Value(Value {
+                    of,
+                    since: WallMs::from_millis(since),
+                    until: WallMs::from_millis(until),
+                }),
             ],
         };
         let json = serde_json::to_vec(&WireReport::encode(report.clone())).unwrap();

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem};
 use x509_parser::extensions::GeneralName;
 
@@ -33,7 +34,7 @@ pub(super) struct CaRotationStep {
 /// # Errors
 ///
 /// Fails if a file cannot be read or written. The step can then be repeated.
-pub(super) fn advance_ca_rotation(dir: &Path, now_ms: u64) -> anyhow::Result<CaRotationStep> {
+pub(super) fn advance_ca_rotation(dir: &Path, now_ms: WallMs) -> anyhow::Result<CaRotationStep> {
     let names = CA_NAMES
         .into_iter()
         .filter(|name| dir.join(format!("{name}.key")).exists());
@@ -88,7 +89,7 @@ pub(super) fn advance_ca_rotation(dir: &Path, now_ms: u64) -> anyhow::Result<CaR
 /// # Errors
 ///
 /// Fails if a file cannot be read or written.
-pub(super) fn reissue(dir: &Path, now_ms: u64) -> anyhow::Result<Vec<PathBuf>> {
+pub(super) fn reissue(dir: &Path, now_ms: WallMs) -> anyhow::Result<Vec<PathBuf>> {
     let cluster =
         ca_cluster_name(&read_pem(&dir.join("ca.pem"))?).context("ca.pem is not a cluster CA")?;
     let load_ca = |name: &str| {
@@ -178,7 +179,11 @@ impl CaFiles {
         self.next.iter().all(|path| path.exists())
     }
 
-    fn load_or_create_next(&self, cluster: &str, now_ms: u64) -> anyhow::Result<CertifiedKeyPem> {
+    fn load_or_create_next(
+        &self,
+        cluster: &str,
+        now_ms: WallMs,
+    ) -> anyhow::Result<CertifiedKeyPem> {
         let [certificate, key] = &self.next;
         if !self.has_next() {
             let created = match self.name {

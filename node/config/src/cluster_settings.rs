@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use castor_proto::time::WallMs;
+
 use super::schema::{ConfigProblem, SettingSpec};
 use super::source::{self, RawSetting, RawSettingValue, SettingOrigin};
 use super::{Config, ConfigError, LoadedConfig, known_keys, parse_entries, sections};
@@ -51,8 +53,7 @@ pub struct ClusterSetting {
     pub value: String,
     /// The operator or API client that set it.
     pub changed_by: String,
-    /// Milliseconds since the Unix epoch.
-    pub changed_at: u64,
+    pub changed_at: WallMs,
 }
 
 /// Why a node rejects a cluster-wide setting.
@@ -227,7 +228,7 @@ fn parse_entry(key: &str, value: &str) -> Result<RawSetting, ClusterSettingError
         raw: RawSettingValue::Toml(toml),
         origin: SettingOrigin::Cluster {
             changed_by: String::new(),
-            changed_at: 0,
+            changed_at: WallMs::ZERO,
         },
     })
 }

@@ -1,6 +1,7 @@
 //! `[factors]`: multi-factor authentication.
 
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 
 use super::console::UserSelector;
 use super::duo::DuoConfig;
@@ -131,8 +132,8 @@ impl MfaConfig {
     }
 
     /// Returns the time until `demanded_of` takes effect, or 0 if it already has.
-    pub fn ms_until_enforced(&self, now: u64) -> u64 {
+    pub fn ms_until_enforced(&self, now: WallMs) -> u64 {
         self.demanded_from
-            .map_or(0, |from| from.0.saturating_sub(now))
+            .map_or(0, |from| from.0.millis_since(now))
     }
 }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use castor_proto::time::WallMs;
 use tokio::sync::watch;
 
 use super::cluster_settings::{
@@ -157,7 +158,7 @@ impl LiveConfig {
                 let setting = ClusterSetting {
                     value,
                     changed_by: String::new(),
-                    changed_at: 0,
+                    changed_at: WallMs::ZERO,
                 };
                 (key.clone(), setting)
             }));

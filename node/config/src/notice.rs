@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use castor_proto::time::WallMs;
+
 use super::federation::{parse_inline_toml, parse_translations};
 use super::schema::{SettingReader, section};
 use super::value::{SettingValue, ValueError, from_string};
@@ -47,7 +49,7 @@ section! {
 impl NoticeConfig {
     /// Returns each language with its text, or nothing if the notice is inactive at `now` (Unix
     /// milliseconds).
-    pub fn active_texts(&self, now: u64) -> Vec<(String, String)> {
+    pub fn active_texts(&self, now: WallMs) -> Vec<(String, String)> {
         let has_begun = self.from.is_none_or(|from| from.0 <= now);
         let has_ended = self.until.is_some_and(|until| until.0 <= now);
         if !has_begun || has_ended {
@@ -84,7 +86,7 @@ impl NoticeConfig {
 
 /// A point in time, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConfigTimestamp(pub u64);
+pub struct ConfigTimestamp(pub WallMs);
 
 impl SettingValue for ConfigTimestamp {
     const EXPECTED: &'static str =
@@ -98,7 +100,10 @@ impl SettingValue for ConfigTimestamp {
         };
         let timestamp: jiff::Timestamp = text.parse().map_err(|_| ValueError::default())?;
         let timestamp = u64::try_from(timestamp.as_millisecond());
-        timestamp.map(Self).map_err(|_| ValueError::default())
+        timestamp
+            .map(WallMs::from_millis)
+            .map(Self)
+            .map_err(|_| ValueError::default())
     }
 }
 
@@ -171,10 +176,14 @@ mod tests {
         )
         .unwrap();
         for (now, count) in [(0, 0), (9_999, 0), (10_000, 1), (19_999, 1), (20_000, 0)] {
-            assert_eq!(notice.active_texts(now).len(), count, "{now}");
+            assert_eq!(
+                notice.active_texts(WallMs::from_millis(now)).len(),
+                count,
+                "{now}"
+            );
         }
         assert_eq!(
-            notice.active_texts(10_000),
+            notice.active_texts(WallMs::from_millis(10_000)),
             [("de".to_owned(), "Hallo".to_owned())]
         );
     }
@@ -184,7 +193,7 @@ mod tests {
         let notice = load_notice("text.fr = \"Fermé\"\ntext.other = { it = \"Chiuso\" }").unwrap();
         let expected = [("fr", "Fermé"), ("it", "Chiuso")];
         assert_eq!(
-            notice.active_texts(0),
+            notice.active_texts(WallMs::ZERO),
             expected.map(|(tag, text)| (tag.to_owned(), text.to_owned()))
         );
     }

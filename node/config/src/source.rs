@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use castor_proto::time::WallMs;
 use toml::de::{DeTable, DeValue};
 
 use super::schema::ConfigProblem;
@@ -29,8 +30,7 @@ pub enum SettingOrigin {
     Cluster {
         /// The operator or API client that set it.
         changed_by: String,
-        /// Milliseconds since the Unix epoch.
-        changed_at: u64,
+        changed_at: WallMs,
     },
     /// A line of the configuration file.
     File {

@@ -87,7 +87,7 @@ async fn try_enroll(
         ));
     };
     write_private(&file, secret.base32().as_bytes())?;
-    let code = secret.code(Clock::system().wall_ms() / 1000 / STEP_SECONDS);
+    let code = secret.code(Clock::system().wall_ms().as_secs() / STEP_SECONDS);
     let response = browser.submit_form(&url, &page, &[("code", &code)]).await?;
     if !browser.is_logged_in() {
         bail!("the first code was refused ({})", response.status);

@@ -12,6 +12,7 @@ use super::state::create_private_dir;
 use castor_commands::setup::secrets::{
     self, CA_VALIDITY_DAYS, PUBLIC_VALIDITY_DAYS, RenewalPolicy,
 };
+use castor_proto::time::WallMs;
 use castor_util::clock::Clock;
 
 pub(super) use castor_commands::setup::secrets::CertificateFiles;
@@ -23,7 +24,7 @@ pub(super) struct WebCa {
     /// The path of the CA certificate.
     pub(super) certificate: PathBuf,
     ca: CertificateAuthority,
-    now_ms: u64,
+    now_ms: WallMs,
 }
 
 impl WebCa {
@@ -80,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    const NOW_MS: u64 = 1_795_000_000_000;
+    const NOW_MS: WallMs = WallMs::from_millis(1_795_000_000_000);
 
     #[test]
     fn certificate_is_reissued_only_if_needed() {
@@ -135,8 +136,9 @@ mod tests {
         let verifier =
             rustls::client::WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         let verifier = verifier.build().unwrap();
-        let time =
-            rustls_pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_millis(now));
+        let time = rustls_pki_types::UnixTime::since_unix_epoch(std::time::Duration::from_millis(
+            now.as_millis(),
+        ));
         let verify = |name: &'static str| {
             let name = rustls_pki_types::ServerName::try_from(name).unwrap();
             verifier

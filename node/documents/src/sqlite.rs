@@ -11,6 +11,7 @@ use std::fs::{File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use castor_proto::time::WallMs;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params};
 
 use crate::disk::{Disk, DiskContents, DiskError};
@@ -29,7 +30,7 @@ pub struct SqliteDisk {
     path: PathBuf,
     cluster: String,
     /// Used in the name of a quarantined store.
-    now_ms: u64,
+    now_ms: WallMs,
     /// Limits the size of the file, for tests of a full disk.
     max_pages: Option<u32>,
     connection: Option<Connection>,
@@ -40,7 +41,7 @@ pub struct SqliteDisk {
 
 impl SqliteDisk {
     /// Creates a handle for a cluster's store in `folder`. The folder is created on first load.
-    pub fn new(folder: &Path, cluster: &str, now_ms: u64) -> Self {
+    pub fn new(folder: &Path, cluster: &str, now_ms: WallMs) -> Self {
         Self {
             path: folder.join("documents"),
             cluster: cluster.to_owned(),
@@ -214,7 +215,7 @@ impl SqliteDisk {
 
     /// Moves a corrupt database and its log aside.
     fn quarantine(&self) -> Result<PathBuf, DiskError> {
-        let mut timestamp = self.now_ms;
+        let mut timestamp = self.now_ms.as_millis();
         while self
             .path_with_suffix(&format!(".damaged-{timestamp}"))
             .exists()
@@ -364,7 +365,7 @@ mod tests {
     }
 
     fn disk(folder: &Path) -> SqliteDisk {
-        SqliteDisk::new(folder, "blue", 7)
+        SqliteDisk::new(folder, "blue", WallMs::from_millis(7))
     }
 
     #[test]
@@ -426,7 +427,12 @@ mod tests {
         let before = std::fs::read(&file).unwrap();
         let open_error = |disk: SqliteDisk| open(disk).unwrap_err().to_string();
         assert!(
-            open_error(SqliteDisk::new(folder.path(), "green", 7)).contains("the cluster \"blue\"")
+            open_error(SqliteDisk::new(
+                folder.path(),
+                "green",
+                WallMs::from_millis(7)
+            ))
+            .contains("the cluster \"blue\"")
         );
         assert_eq!(std::fs::read(&file).unwrap(), before);
         let change = |pragma: &str| {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use serde::{Deserialize, Serialize};
 
 /// The timestamp of a version. Stamps are compared field by field.
@@ -16,8 +17,8 @@ use serde::{Deserialize, Serialize};
 pub struct VersionStamp {
     /// Incremented by a restore, so that restored versions supersede all earlier ones.
     pub epoch: u32,
-    /// Milliseconds since the Unix epoch.
-    pub ms: u64,
+    /// When the version was created.
+    pub ms: WallMs,
     /// Distinguishes versions of the same millisecond.
     pub counter: u32,
     /// The node that created the version.
@@ -27,7 +28,7 @@ pub struct VersionStamp {
 impl VersionStamp {
     /// Creates a stamp that is later than `newest`, the document's latest known stamp.
     #[must_use]
-    pub fn after(newest: Option<&Self>, epoch: u32, now_ms: u64, node: &NodeName) -> Self {
+    pub fn after(newest: Option<&Self>, epoch: u32, now_ms: WallMs, node: &NodeName) -> Self {
         let mut stamp = Self {
             epoch,
             ms: now_ms,
@@ -116,6 +117,7 @@ mod tests {
         fn new_stamp_is_later_than_newest(
             epoch in 0_u32..3, ms in 0_u64..5, counter in prop_oneof![0_u32..3, Just(u32::MAX)], own in 0_u32..3, now in 0_u64..5
         ) {
+            let (ms, now) = (WallMs::from_millis(ms), WallMs::from_millis(now));
             let known = VersionStamp { epoch, ms, counter, node: node("n2") };
             for name in ["n1", "n2", "n3"] {
                 let new = VersionStamp::after(Some(&known), own, now, &node(name));

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use castor_proto::ids::TicketTime;
+use castor_proto::time::TicketTime;
 use serde::{Deserialize, Serialize};
 
 use crate::stamp::VersionStamp;
@@ -262,9 +262,14 @@ mod tests {
         for content in ["short".to_owned(), "x".repeat(LAZY_CONTENT_BYTES)] {
             let plain = crate::versions::tests::version(1, 1, 1, Some(&content));
             assert!(!plain.text().contains("revokes_until"));
-            let received =
-                DocumentVersion::parse(plain.with_revocation(7).unwrap().text()).unwrap();
-            assert_eq!(received.revokes_until(), Some(7));
+            let received = DocumentVersion::parse(
+                plain
+                    .with_revocation(TicketTime::from_millis(7))
+                    .unwrap()
+                    .text(),
+            )
+            .unwrap();
+            assert_eq!(received.revokes_until(), Some(TicketTime::from_millis(7)));
             assert_eq!(received.stamp(), plain.stamp());
             assert!(received.content() == Some(&*content));
         }

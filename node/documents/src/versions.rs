@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use castor_proto::time::WallMs;
+
 use crate::stamp::VersionStamp;
 use crate::version::{DocumentId, DocumentVersion};
 
@@ -131,7 +133,7 @@ impl VersionSet {
     pub fn next_stamp(
         &self,
         id: &DocumentId,
-        now_ms: u64,
+        now_ms: WallMs,
         node: &castor_proto::ids::NodeName,
     ) -> VersionStamp {
         let newest = self.latest(id).map(DocumentVersion::stamp);
@@ -211,7 +213,7 @@ pub(crate) mod tests {
     pub(crate) fn version(key: u8, ms: u64, by: u8, content: Option<&str>) -> DocumentVersion {
         let stamp = VersionStamp {
             epoch: 0,
-            ms,
+            ms: WallMs::from_millis(ms),
             counter: 0,
             node: node(by),
         };
@@ -283,7 +285,7 @@ pub(crate) mod tests {
         let mut versions = VersionSet::new(|_| 50);
         let id = DocumentId::new("service", "1");
         let edit = |versions: &VersionSet, by: u8, now: u64, content: &str| {
-            let stamp = versions.next_stamp(&id, now, &node(by));
+            let stamp = versions.next_stamp(&id, WallMs::from_millis(now), &node(by));
             let base = versions.latest(&id).map(|version| version.stamp().clone());
             DocumentVersion::new(id.clone(), stamp, base, "jane", Some(content.to_owned())).unwrap()
         };

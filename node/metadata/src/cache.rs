@@ -352,6 +352,7 @@ impl CachedMetadata {
 mod tests {
     use castor_documents::{DocumentStore, SqliteDisk};
     use castor_proto::ids::NodeName;
+    use castor_proto::time::WallMs;
 
     use super::*;
 
@@ -396,7 +397,11 @@ mod tests {
     fn write(store: &mut DocumentStore, changes: Vec<DocumentChange>) {
         let node = NodeName::parse("n1").unwrap();
         let version = |change: DocumentChange| {
-            let stamp = store.versions().read().next_stamp(&change.id, 1, &node);
+            let stamp =
+                store
+                    .versions()
+                    .read()
+                    .next_stamp(&change.id, WallMs::from_millis(1), &node);
             DocumentVersion::new(change.id, stamp, None, "n1", change.content).unwrap()
         };
         let versions: Vec<DocumentVersion> = changes.into_iter().map(version).collect();
@@ -411,7 +416,7 @@ mod tests {
     #[test]
     fn round_trips_and_never_returns_partial_text() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = SqliteDisk::new(folder.path(), "test", 0);
+        let disk = SqliteDisk::new(folder.path(), "test", WallMs::ZERO);
         let (mut store, _) = DocumentStore::open(Box::new(disk), |_| 2).unwrap();
         let replace = |store: &DocumentStore, cached: &CachedMetadata, contents| {
             cached.replacement_changes(contents, &store.versions().read())

@@ -7,6 +7,7 @@ use castor_documents::{DocumentId, VersionSet};
 
 use castor_api::saml::ServiceProviderInfo;
 use castor_cluster::documents::SERVICE;
+use castor_proto::time::WallMs;
 use castor_services::RegisteredService;
 use castor_services::duplicates::ServiceIdentity;
 use castor_services::registry::RegistrySnapshot;
@@ -14,8 +15,8 @@ use castor_services::registry::RegistrySnapshot;
 /// A service definition that is stored in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DefinitionRef {
-    /// The time of its first version, in milliseconds since the Unix epoch.
-    created_ms: u64,
+    /// The time of its first version.
+    created_ms: WallMs,
     id: i64,
     name: String,
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use castor_documents::{DocumentId, DocumentVersion, VersionSet, VersionStamp};
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use castor_saml::keys::SamlCredential;
 use castor_saml::metadata::MetadataError;
 use castor_saml::signature::sign;
@@ -423,7 +424,7 @@ fn oldest_duplicate_definition_takes_precedence() {
         let definition = definition(id, WIKI, &format!("file:{}", file.display()), extra);
         let stamp = VersionStamp {
             epoch: 0,
-            ms,
+            ms: WallMs::from_millis(ms),
             counter: 0,
             node: NodeName::parse(name).unwrap(),
         };

@@ -15,6 +15,7 @@ use crate::issuer::OidcIssuer;
 use crate::keys::{find_signing_key, public_jwks};
 use crate::sealed::{AccessToken, unseal};
 use castor_audit::{AuditAction, RefusalDetails};
+use castor_proto::time::TicketTime;
 use castor_sso::gate::{
     self, ActiveClient, AuthorizedClient, AuthorizedGrant, Denial, PresentedToken,
 };
@@ -229,8 +230,8 @@ struct CommonTokenFields<'a> {
     subject: &'a str,
     audiences: &'a [String],
     scopes: &'a [String],
-    issued_at: Option<u64>,
-    expires_at: u64,
+    issued_at: Option<TicketTime>,
+    expires_at: TicketTime,
 }
 
 fn common_claims(

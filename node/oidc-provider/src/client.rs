@@ -7,7 +7,6 @@ use castor_oidc::authorization::ClientCallback;
 use castor_oidc::client_authentication::{ClientCredential, UnverifiedClient, parse_credentials};
 use castor_oidc::token::OAuthTokenError;
 use http::{HeaderValue, Method, StatusCode, header};
-use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::issuer::OidcIssuer;
@@ -230,9 +229,10 @@ async fn verify_credentials(
     let verified = verified.map_err(|_| ClientCredentialError::InvalidAssertion)?;
     // The replay window must be the same each time the assertion is presented. After it, the
     // cluster forgets the `jti`.
-    let valid_from = unix_millis(verified.issued_at).saturating_sub(MAX_CLOCK_SKEW_MS);
-    let valid_until = unix_millis(verified.expires_at).min(valid_from + MAX_VALUE_LIFETIME_MS);
-    if unix_millis(now) >= valid_until {
+    let valid_from = clock::from_timestamp(verified.issued_at).saturating_sub(MAX_CLOCK_SKEW_MS);
+    let valid_until =
+        clock::from_timestamp(verified.expires_at).min(valid_from + MAX_VALUE_LIFETIME_MS);
+    if clock::from_timestamp(now) >= valid_until {
         return Err(ClientCredentialError::StaleAssertion);
     }
     let replay_key = format!("{} {}", settings.client_id, verified.jti);
@@ -251,8 +251,4 @@ async fn verify_credentials(
         SingleUseOutcome::Rejected => Err(ClientCredentialError::Replayed),
         SingleUseOutcome::Undecided => Err(ClientCredentialError::Unavailable),
     }
-}
-
-fn unix_millis(time: Timestamp) -> u64 {
-    u64::try_from(time.as_millisecond()).unwrap_or(0)
 }

@@ -5,6 +5,7 @@
 
 use castor_oidc::token::OAuthTokenError;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 use serde::{Deserialize, Serialize};
 
 use crate::OidcServer;
@@ -29,9 +30,9 @@ pub(crate) struct ClientToken {
     pub(crate) audiences: Vec<String>,
     /// This and `expires_at` are in ticket time.
     #[serde(rename = "since")]
-    pub(crate) issued_at: u64,
+    pub(crate) issued_at: TicketTime,
     #[serde(rename = "until")]
-    pub(crate) expires_at: u64,
+    pub(crate) expires_at: TicketTime,
     /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,

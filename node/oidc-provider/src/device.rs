@@ -194,7 +194,7 @@ async fn handle_consent(context: &RequestContext<'_>, form: &Form, execution: &s
     if let Some(service) = context.sso.services.client(&request.client) {
         context.use_service_theme(&service);
     }
-    let remaining = Duration::from_millis(request.expires_at - now);
+    let remaining = Duration::from_millis(request.expires_at.millis_since(now));
     let tickets = &context.sso.replica;
     match tickets
         .decide_device_request(
@@ -262,7 +262,7 @@ impl ProtocolAdapter for DeviceFlow {
         let remaining = |login: &DeviceLogin| {
             let expires_at = login.request.expires_at;
             expires_at
-                .checked_sub(context.sso.replica.now())
+                .checked_millis_since(context.sso.replica.now())
                 .filter(|remaining| *remaining > 0)
         };
         let Some((login, remaining)) =

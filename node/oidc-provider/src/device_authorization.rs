@@ -14,6 +14,7 @@ use axum::response::Response;
 use castor_oidc::device::{DeviceAuthorizationResponse, UserCode};
 use castor_oidc::token::OAuthTokenError;
 use castor_proto::ticket::TicketId;
+use castor_proto::time::TicketTime;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -59,7 +60,7 @@ struct DeviceCode {
     decision_ticket: String,
     client: String,
     #[serde(rename = "until")]
-    expires_at: u64,
+    expires_at: TicketTime,
 }
 
 impl SealedToken for DeviceCode {
@@ -75,7 +76,7 @@ pub(crate) struct DeviceAuthorizationRequest {
     pub(crate) resources: Vec<String>,
     /// When the codes expire, in ticket time.
     #[serde(rename = "until")]
-    pub(crate) expires_at: u64,
+    pub(crate) expires_at: TicketTime,
 }
 
 /// Handles `POST /oidc/deviceAuthorization`.
@@ -285,7 +286,7 @@ impl fmt::Debug for PollLimiter {
 
 impl PollLimiter {
     /// Returns whether a poll follows the last accepted one too closely. If not, records it.
-    fn is_too_soon(&self, ticket: &TicketId, now: u64) -> bool {
+    fn is_too_soon(&self, ticket: &TicketId, now: TicketTime) -> bool {
         // Allows for imprecise device timers.
         const MIN_INTERVAL_MS: u64 = POLL_INTERVAL_SECS * 1000 - 500;
         let hash = ticket.key().hash64();
@@ -293,7 +294,7 @@ impl PollLimiter {
         let Some(slot) = self.0.get(slot) else {
             return false;
         };
-        let (device, now) = (hash & !TIME_MASK, now & TIME_MASK);
+        let (device, now) = (hash & !TIME_MASK, now.as_millis() & TIME_MASK);
         let previous = slot.load(Relaxed);
         let is_too_soon = previous & !TIME_MASK == device
             && now.saturating_sub(previous & TIME_MASK) < MIN_INTERVAL_MS;
@@ -315,10 +316,16 @@ mod tests {
             TicketId::parse(&format!("TST-1-{random}{last}-abcd")).unwrap()
         };
         let (first, second, limiter) = (ticket('a'), ticket('b'), PollLimiter::default());
-        assert!(!limiter.is_too_soon(&first, 10_000) && !limiter.is_too_soon(&second, 10_001));
-        assert!(limiter.is_too_soon(&first, 12_000) && limiter.is_too_soon(&first, 14_000));
         assert!(
-            !limiter.is_too_soon(&first, 15_000),
+            !limiter.is_too_soon(&first, TicketTime::from_millis(10_000))
+                && !limiter.is_too_soon(&second, TicketTime::from_millis(10_001))
+        );
+        assert!(
+            limiter.is_too_soon(&first, TicketTime::from_millis(12_000))
+                && limiter.is_too_soon(&first, TicketTime::from_millis(14_000))
+        );
+        assert!(
+            !limiter.is_too_soon(&first, TicketTime::from_millis(15_000)),
             "a device that never waits gets an answer, too"
         );
     }

@@ -10,9 +10,9 @@ use axum::response::Response;
 use castor_oidc::authorization::{
     AuthorizationError, AuthorizationRequest, AuthorizationResponse, ClientCallback,
 };
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::time::TicketTime;
 use serde::{Deserialize, Serialize};
 
 use crate::OidcServer;
@@ -62,7 +62,7 @@ pub(crate) struct PendingAuthorization {
     pub(crate) force: bool,
     /// In ticket time.
     #[serde(rename = "received")]
-    pub(crate) received_at: u64,
+    pub(crate) received_at: TicketTime,
 }
 
 /// Sends the authorization response to the client after the login.
@@ -203,7 +203,7 @@ impl CodeResponder {
         &self,
         context: &RequestContext<'_>,
         user: UserView<'_>,
-        authenticated_at: WallMs,
+        authenticated_at: TicketTime,
     ) -> bool {
         let PendingAuthorization {
             request,
@@ -270,7 +270,10 @@ impl ServiceResponder for CodeResponder {
         if !self.is_satisfied_by(
             context,
             user,
-            ticket.authorized.authenticated_at().unwrap_or(0),
+            ticket
+                .authorized
+                .authenticated_at()
+                .unwrap_or(TicketTime::ZERO),
         ) {
             let forced = PendingAuthorization {
                 force: true,
@@ -339,7 +342,7 @@ impl ServiceResponder for CodeResponder {
         &self,
         context: &RequestContext<'_>,
         user: UserView<'_>,
-        authenticated_at: WallMs,
+        authenticated_at: TicketTime,
     ) -> Option<ConsentRequest> {
         // If the user must authenticate again, ask for consent afterwards.
         if !needs_consent(context, &self.service)

@@ -5,6 +5,7 @@ use castor_oidc::Secret;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::{NONCE_BYTES, SealedValue};
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -54,10 +55,10 @@ pub(crate) struct AccessToken {
     pub(crate) audiences: Vec<String>,
     /// In ticket time. `None` in a token of release 0.1.
     #[serde(rename = "since", default)]
-    pub(crate) issued_at: Option<u64>,
+    pub(crate) issued_at: Option<TicketTime>,
     /// In ticket time.
     #[serde(rename = "until")]
-    pub(crate) expires_at: u64,
+    pub(crate) expires_at: TicketTime,
     /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,

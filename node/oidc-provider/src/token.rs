@@ -10,6 +10,7 @@ use castor_oidc::token::{
     check_verifier,
 };
 use castor_proto::ticket::{TicketId, TicketKey};
+use castor_proto::time::TicketTime;
 use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
@@ -381,7 +382,7 @@ impl OidcServer {
         );
         Ok(IssuedTokens {
             access_token,
-            expires_in: expires_at.saturating_sub(now) / 1000,
+            expires_in: expires_at.millis_since(now) / 1000,
             refresh_token,
             id_token,
             scopes: content.scopes,
@@ -393,7 +394,7 @@ impl OidcServer {
         context: &RequestContext<'_>,
         content: &TokenContent<'_>,
         access_token: &Secret,
-        access_expiry: u64,
+        access_expiry: TicketTime,
     ) -> Result<Secret, OAuthTokenError> {
         let (settings, authorized) = (content.client.settings(), &content.grant.authorized);
         let (id, user) = (&settings.client_id, authorized.user());

@@ -20,6 +20,7 @@ use super::drain::DrainController;
 use super::metrics::Metrics;
 use super::replica;
 use castor_config::LiveConfig;
+use castor_proto::time::TicketTime;
 use castor_server::Peer;
 
 /// The state that the health endpoints read.
@@ -72,7 +73,8 @@ impl Health {
     }
 
     fn check_primary(&self) -> Response {
-        self.primary_checked_at.store(self.handle.now(), Relaxed);
+        self.primary_checked_at
+            .store(self.handle.now().as_millis(), Relaxed);
         if self.is_primary() {
             text_response(StatusCode::OK, "UP")
         } else {
@@ -82,7 +84,8 @@ impl Health {
 
     /// Returns whether a load balancer has recently checked [`Health::is_primary`].
     pub fn is_primary_checked(&self) -> bool {
-        self.handle.now() < self.primary_checked_at.load(Relaxed) + MAX_CHECK_INTERVAL_MS
+        let checked_at = TicketTime::from_millis(self.primary_checked_at.load(Relaxed));
+        self.handle.now() < checked_at + MAX_CHECK_INTERVAL_MS
     }
 
     /// Returns the controller that drains and resumes the node.

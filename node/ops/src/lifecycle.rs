@@ -188,6 +188,7 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
     use castor_config::{ClusterSetting, Config, LiveConfig};
+    use castor_proto::time::WallMs;
 
     #[tokio::test]
     async fn hanging_reload_does_not_block_stop() {
@@ -230,7 +231,7 @@ mod tests {
             let setting = ClusterSetting {
                 value: "true".to_owned(),
                 changed_by: "ada".to_owned(),
-                changed_at: 0,
+                changed_at: WallMs::ZERO,
             };
             live.apply_cluster_settings([("http.rest".to_owned(), setting)].into());
             started_rx.recv().await;

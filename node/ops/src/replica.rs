@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use castor_api::status::{
     BootstrapInfo, MemberStatus, NodeStatus, StreamPosition, UnreachableSeedInfo,
 };
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketKind;
+use castor_proto::time::TicketTime;
 use castor_proto::version::WireVersion;
 use castor_replication::driver::link_report::LinkReport;
 use castor_replication::driver::{Readiness, ReplicationHandle, member_state_label};
@@ -147,10 +147,10 @@ fn member_status(handle: &ReplicationHandle, peer: &PeerStatus) -> MemberStatus 
     }
 }
 
-fn stream_position(handle: &ReplicationHandle, sequence: u64, at: WallMs) -> StreamPosition {
+fn stream_position(handle: &ReplicationHandle, sequence: u64, at: TicketTime) -> StreamPosition {
     StreamPosition {
         sequence,
-        at_ms: (at > 0).then(|| handle.to_wall_time(at)),
+        at_ms: (at > TicketTime::ZERO).then(|| handle.to_wall_time(at).as_millis()),
     }
 }
 

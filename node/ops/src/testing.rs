@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
+use castor_proto::time::WallMs;
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, EventLoopParts, Readiness, ReplicationHandle};
 use tokio::task::JoinHandle;
@@ -46,7 +47,11 @@ impl TestReplica {
 /// Starts `cas1`. It waits for `silent_seeds` seeds that never respond.
 pub fn start_replica(silent_seeds: usize) -> TestReplica {
     let metrics = Metrics::new(1).unwrap();
-    let key = ClusterKey::new(KeyId(7), Zeroizing::new([9; 32]), 1_700_000_000_000);
+    let key = ClusterKey::new(
+        KeyId(7),
+        Zeroizing::new([9; 32]),
+        WallMs::from_millis(1_700_000_000_000),
+    );
     let member = Member {
         node: NodeName::parse("cas1").unwrap(),
         incarnation: driver::fresh_incarnation().unwrap(),

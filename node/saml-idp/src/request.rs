@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::time::TicketTime;
 use castor_saml::metadata::RequestedAcs;
 use castor_user::UserName;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,7 @@ pub(crate) struct PendingAuthnRequest {
     pub(crate) was_forced: bool,
     /// In ticket time.
     #[serde(rename = "t")]
-    pub(crate) received_at: u64,
+    pub(crate) received_at: TicketTime,
 }
 
 impl PendingAuthnRequest {
@@ -109,7 +109,7 @@ impl PendingAuthnRequest {
     }
 
     /// Returns whether an authentication at this time is recent enough.
-    fn accepts_login_at(&self, authenticated_at: WallMs) -> bool {
+    fn accepts_login_at(&self, authenticated_at: TicketTime) -> bool {
         !self.was_forced || authenticated_at >= self.received_at
     }
 
@@ -214,10 +214,12 @@ impl SamlResponder {
 
 impl ServiceResponder for SamlResponder {
     fn send_ticket(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
-        if self
-            .request
-            .accepts_login_at(ticket.authorized.authenticated_at().unwrap_or(0))
-        {
+        if self.request.accepts_login_at(
+            ticket
+                .authorized
+                .authenticated_at()
+                .unwrap_or(TicketTime::ZERO),
+        ) {
             return self.send_assertion(context, &ticket.authorized);
         }
         // The URL was opened in a browser with an older session.
@@ -241,7 +243,7 @@ impl ServiceResponder for SamlResponder {
         &self,
         context: &RequestContext<'_>,
         user: UserView<'_>,
-        authenticated_at: WallMs,
+        authenticated_at: TicketTime,
     ) -> Option<ConsentRequest> {
         self.request
             .accepts_login_at(authenticated_at)

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::*;
 use castor_config::ListenAddress;
+use castor_proto::time::WallMs;
 use castor_util::clock;
 
 const LIMITS: ListenerLimits = ListenerLimits {
@@ -493,7 +494,7 @@ impl TestPki {
 }
 
 /// 1 July 2026.
-const NOW_MS: u64 = 1_782_864_000_000;
+const NOW_MS: WallMs = WallMs::from_millis(1_782_864_000_000);
 
 fn load(pair: &(PathBuf, PathBuf)) -> Result<tls::TlsIdentity, String> {
     tls::load(&pair.0, &pair.1, NOW_MS).map_err(|error| error.to_string())

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use castor_config::pem;
+use castor_proto::time::WallMs;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
@@ -49,7 +50,7 @@ impl std::fmt::Debug for TlsIdentity {
 ///
 /// A file cannot be read or contains nothing usable, the key does not belong to the certificate, or
 /// the certificate has expired or is not valid yet.
-pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<TlsIdentity, TlsError> {
+pub fn load(certificate: &Path, key: &Path, now_ms: WallMs) -> Result<TlsIdentity, TlsError> {
     let path = certificate.display();
     let bad_certificate = |message: String| TlsError::Certificate(format!("{path}: {message}"));
     let bad_key = |message: String| TlsError::Key(format!("{}: {message}", key.display()));
@@ -91,7 +92,14 @@ pub fn is_valid_ignoring_time(certificate: &Path, key: &Path) -> bool {
         let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
         u64::try_from(parsed.validity().not_after.timestamp()).ok()
     });
-    expires.is_some_and(|expires| load(certificate, key, expires.saturating_mul(1000)).is_ok())
+    expires.is_some_and(|expires| {
+        load(
+            certificate,
+            key,
+            WallMs::from_millis(expires.saturating_mul(1000)),
+        )
+        .is_ok()
+    })
 }
 
 /// Why a certificate is not valid now.
@@ -106,10 +114,10 @@ enum ValidityError {
 }
 
 /// Checks the validity period, and returns its end in seconds since the Unix epoch.
-fn check_validity(leaf: &CertificateDer<'_>, now_ms: u64) -> Result<i64, ValidityError> {
+fn check_validity(leaf: &CertificateDer<'_>, now_ms: WallMs) -> Result<i64, ValidityError> {
     let (_, parsed) =
         x509_parser::parse_x509_certificate(leaf).map_err(ValidityError::Malformed)?;
-    let now = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
+    let now = i64::try_from(now_ms.as_secs()).unwrap_or(i64::MAX);
     let validity = parsed.validity();
     if now > validity.not_after.timestamp() {
         return Err(ValidityError::Expired(validity.not_after));

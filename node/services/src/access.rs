@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::WallMs;
 use castor_user::{UnknownCause, User};
 use http::HeaderMap;
 

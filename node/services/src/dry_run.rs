@@ -5,7 +5,6 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use castor_proto::ids::WallMs;
 use http::HeaderMap;
 
 use super::RegisteredService;
@@ -20,6 +19,7 @@ use crate::oidc::SubjectType;
 use castor_api::saml::{NameIdPreview, SamlPreview};
 use castor_config as config;
 use castor_oidc::claims::ClaimMapping;
+use castor_proto::time::WallMs;
 use castor_user::{AccountId, User};
 
 const IDP_ONLY_MESSAGE: &str = "it allows only external IdPs, not passwords (`exclusive` in its delegatedAuthenticationPolicy)";

@@ -3,14 +3,13 @@
 
 use std::fmt;
 
-use castor_proto::ids::WallMs;
-
 use super::duo::DuoPolicy;
 use super::factors::Factor;
 use super::pattern::Pattern;
 use super::rules::{AttributeCondition, Truth, is_listed_or_wildcard};
 use castor_config as config;
 use castor_config::types::AccessProtocol;
+use castor_proto::time::WallMs;
 use castor_user::attributes;
 use castor_user::{AttributeOrigin, FactorProof, User};
 use castor_util::clock;
@@ -332,12 +331,12 @@ mod tests {
                 march - 1,
                 false,
                 cas,
-                MfaReason::RequiredFrom(march),
+                MfaReason::RequiredFrom(WallMs::from_millis(march)),
             ),
             (&dated, march, false, cas, MfaReason::GlobalRule),
         ] {
             let context = MfaContext {
-                now,
+                now: WallMs::from_millis(now),
                 is_exempt_network,
                 protocol,
             };
@@ -493,9 +492,12 @@ mod tests {
             "only the general rule lets people off"
         );
         let mut with_bypass_code = user_with(&[]);
-        with_bypass_code
-            .login
-            .set_factor("mfa-gauth", FactorProof::BypassCode { expires_at: 7 });
+        with_bypass_code.login.set_factor(
+            "mfa-gauth",
+            FactorProof::BypassCode {
+                expires_at: WallMs::from_millis(7),
+            },
+        );
         assert!(is_satisfied(&with_bypass_code, &[Factor::Totp], &strict));
     }
 }

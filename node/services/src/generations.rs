@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 
 use super::RegisteredService;
 use super::definition::DefinitionStatus;
@@ -22,7 +22,7 @@ use super::stored::StoredDefinition;
 const MAX_TRACKED_SERVICES: usize = 10_000;
 
 /// For each service id, when its last generation ended.
-pub type GenerationEnds = BTreeMap<i64, WallMs>;
+pub type GenerationEnds = BTreeMap<i64, TicketTime>;
 
 /// The generation end times known to this node.
 #[derive(Default)]
@@ -32,7 +32,7 @@ pub struct ServiceGenerations {
 }
 
 struct GenerationObserver {
-    now: Box<dyn Fn() -> WallMs + Send>,
+    now: Box<dyn Fn() -> TicketTime + Send>,
     /// The services that were last seen enabled, with their files.
     enabled: BTreeMap<i64, Option<PathBuf>>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct ObservedDefinitions<'a> {
 
 impl ServiceGenerations {
     /// Returns whether a service's generation has ended since a credential was issued.
-    pub fn has_ended(&self, service: i64, issued_at: WallMs) -> bool {
+    pub fn has_ended(&self, service: i64, issued_at: TicketTime) -> bool {
         self.ends
             .load()
             .get(&service)
@@ -89,7 +89,7 @@ impl ServiceGenerations {
     /// this node's file may just be outdated.
     pub(crate) fn start(
         &self,
-        now: Box<dyn Fn() -> WallMs + Send>,
+        now: Box<dyn Fn() -> TicketTime + Send>,
         definitions: &ObservedDefinitions<'_>,
     ) {
         let recorded = self.ends.load();

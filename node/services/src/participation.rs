@@ -1,6 +1,6 @@
 //! Decides whether a service accepts an existing SSO session or requires a new login.
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 use castor_user::User;
 
 use super::pattern::Pattern;
@@ -12,11 +12,11 @@ pub struct SessionFacts<'a> {
     /// The session's user.
     pub principal: &'a User,
     /// When the credentials were accepted.
-    pub authenticated_at: WallMs,
+    pub authenticated_at: TicketTime,
     /// When the session was last used.
-    pub last_used: WallMs,
+    pub last_used: TicketTime,
     /// The current time.
-    pub now: WallMs,
+    pub now: TicketTime,
 }
 
 /// Which SSO sessions a service accepts.
@@ -64,9 +64,9 @@ impl SsoParticipation {
             Self::Always => true,
             Self::Never => false,
             Self::MaxLoginAge(max_ms) => {
-                session.now.saturating_sub(session.authenticated_at) < *max_ms
+                session.now.millis_since(session.authenticated_at) < *max_ms
             }
-            Self::MaxIdleTime(max_ms) => session.now.saturating_sub(session.last_used) < *max_ms,
+            Self::MaxIdleTime(max_ms) => session.now.millis_since(session.last_used) < *max_ms,
             Self::Attributes { require_all, rules } => {
                 let rule_matches = |(name, patterns): &(String, Vec<Pattern>)| {
                     let conditions = patterns
@@ -134,9 +134,9 @@ mod tests {
             let principal = test_user();
             let facts = SessionFacts {
                 principal: &principal,
-                authenticated_at: 100 * minute,
-                last_used: 109 * minute,
-                now: 110 * minute,
+                authenticated_at: TicketTime::from_millis(100 * minute),
+                last_used: TicketTime::from_millis(109 * minute),
+                now: TicketTime::from_millis(110 * minute),
             };
             assert_eq!(single.participation.accepts(&facts), expected, "{policy}");
             assert_eq!(chain.participation.accepts(&facts), expected, "{policy}");

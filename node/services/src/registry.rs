@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use castor_proto::delta::{ServiceKey, ServiceUse};
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 use tokio::sync::watch;
 
 use super::definition::{DefinitionStatus, RegisteredService, ServiceProtocol};
@@ -422,7 +422,7 @@ impl ServiceRegistry {
     }
 
     /// Starts recording when services are disabled or deleted. `now` returns the ticket time.
-    pub fn watch_generations(&self, now: impl Fn() -> WallMs + Send + 'static) {
+    pub fn watch_generations(&self, now: impl Fn() -> TicketTime + Send + 'static) {
         self.snapshot()
             .with_view(|definitions| self.generations.start(Box::new(now), definitions));
     }

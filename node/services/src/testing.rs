@@ -1,6 +1,7 @@
 //! Test helpers.
 
 use castor_proto::ticket::Principal;
+use castor_proto::time::WallMs;
 use castor_user::User;
 use castor_user::attributes::Attributes;
 use http::HeaderMap;
@@ -51,7 +52,7 @@ pub(super) fn test_user() -> User {
 /// Builds a request without a client address.
 pub(super) fn request_at(now: u64, headers: &HeaderMap) -> AccessRequest<'_> {
     AccessRequest {
-        now,
+        now: WallMs::from_millis(now),
         address: None,
         headers,
     }

@@ -247,5 +247,5 @@ pub(super) fn record_http_expiry(metrics: &Metrics, identity: &TlsIdentity) {
 /// Exports the expiry of the node's cluster certificate as a metric.
 pub(super) fn record_cluster_expiry(metrics: &Metrics, identity: &NodeIdentity) {
     let expiry = metrics.certificate_expiry.with_label_values(&["cluster"]);
-    expiry.set(identity.not_after() as f64 / 1000.0);
+    expiry.set(identity.not_after().as_millis() as f64 / 1000.0);
 }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use castor_cluster::documents::{
     CONSENT, DocumentChange, DocumentChangeError, Documents, Precondition,
 };
+use castor_proto::time::WallMs;
 use castor_user::{AccountId, User, UserName};
 use castor_util::boxed;
 
@@ -83,7 +84,7 @@ pub struct ServiceConsent {
     pub attributes: BTreeSet<String>,
     /// In milliseconds since the Unix epoch.
     #[serde(rename = "at")]
-    pub granted_at: u64,
+    pub granted_at: WallMs,
 }
 
 /// All consents of one user.
@@ -101,7 +102,7 @@ pub struct ConsentRecord {
     /// When the user last revoked the consent for each client. Tokens issued before then stay
     /// invalid.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub revoked: BTreeMap<String, u64>,
+    pub revoked: BTreeMap<String, WallMs>,
 }
 
 /// Returns the service of a notice, or `None` if the identifier belongs to a consent.
@@ -121,7 +122,7 @@ impl ConsentRequest {
     }
 
     /// Returns the consent that results if the user agrees.
-    pub fn to_consent(&self, granted_at: u64) -> ServiceConsent {
+    pub fn to_consent(&self, granted_at: WallMs) -> ServiceConsent {
         let names = self.attributes.iter().map(|(name, _)| name.clone());
         ServiceConsent {
             service: self.service.clone(),
@@ -133,7 +134,7 @@ impl ConsentRequest {
 
     /// Hashes the request, so that a user cannot consent to more than the page displayed.
     pub fn digest(&self) -> u64 {
-        let json = serde_json::to_vec(&self.to_consent(0)).unwrap_or_default();
+        let json = serde_json::to_vec(&self.to_consent(WallMs::ZERO)).unwrap_or_default();
         let mut digest = [0; 8];
         blake3::Hasher::new()
             .update(&json)
@@ -185,7 +186,7 @@ impl ConsentRecord {
     }
 
     fn covers(&self, request: &ConsentRequest) -> bool {
-        let request = request.to_consent(0);
+        let request = request.to_consent(WallMs::ZERO);
         self.find(&request.service).is_some_and(|consent| {
             consent.scopes.is_superset(&request.scopes)
                 && consent.attributes.is_superset(&request.attributes)
@@ -203,7 +204,7 @@ impl ConsentRecord {
         self.consents.push(consent);
     }
 
-    fn revoke(&mut self, service: &str, now: u64) {
+    fn revoke(&mut self, service: &str, now: WallMs) {
         if self.find(service).is_some() && strip_notice_prefix(service).is_none() {
             self.revoked.insert(service.to_owned(), now);
         }
@@ -290,7 +291,7 @@ impl ConsentStore {
     }
 
     /// Returns when the user last revoked the consent for a client.
-    pub fn revoked_at(&self, user: &User, client_id: &str) -> Option<u64> {
+    pub fn revoked_at(&self, user: &User, client_id: &str) -> Option<WallMs> {
         self.read(&user.name, &user.login.account_id)?
             .revoked
             .get(client_id)
@@ -365,7 +366,7 @@ impl ConsentStore {
         user: &UserName,
         account: &AccountId,
         service: &str,
-        now: u64,
+        now: WallMs,
     ) -> Result<(), DocumentChangeError> {
         let remove = |record: &mut ConsentRecord| record.revoke(service, now);
         self.update(user, account, remove).await
@@ -441,10 +442,14 @@ mod tests {
     #[test]
     fn consent_covers_only_granted_scopes_and_attributes() {
         let mut record = ConsentRecord::default();
-        record.insert(request("wiki", &["openid"], &["sub", "email"]).to_consent(1));
-        record
-            .insert(request("wiki", &["openid", "phone"], &["sub", "phone_number"]).to_consent(2));
-        record.insert(request("notes", &["openid"], &["sub"]).to_consent(3));
+        record.insert(
+            request("wiki", &["openid"], &["sub", "email"]).to_consent(WallMs::from_millis(1)),
+        );
+        record.insert(
+            request("wiki", &["openid", "phone"], &["sub", "phone_number"])
+                .to_consent(WallMs::from_millis(2)),
+        );
+        record.insert(request("notes", &["openid"], &["sub"]).to_consent(WallMs::from_millis(3)));
         for (service, scopes, attributes, is_covered) in [
             ("wiki", &["openid"][..], &["sub"][..], true),
             ("wiki", &["phone"], &["email", "phone_number"], true),
@@ -489,7 +494,9 @@ mod tests {
         for number in 0..1_000_u64 {
             let service = format!("application-{number}");
             let at = 1_790_000_000_000 + number * 86_400_123;
-            record.insert(request(&service, &scopes, &attributes).to_consent(at));
+            record.insert(
+                request(&service, &scopes, &attributes).to_consent(WallMs::from_millis(at)),
+            );
             if number == 9 {
                 // Size matters, because every node keeps all records in memory.
                 let size = record.encode().unwrap().len();

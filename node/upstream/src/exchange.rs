@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use castor_proto::time::WallMs;
 use castor_user::attributes::Attributes;
 use http::HeaderMap;
 use jiff::Timestamp;
@@ -22,7 +23,7 @@ pub struct UpstreamRequest {
     pub secret: String,
     /// In milliseconds since the Unix epoch.
     #[serde(rename = "began")]
-    pub started_at: u64,
+    pub started_at: WallMs,
     /// Whether the user has to authenticate again.
     pub force: bool,
     /// Whether the user wants to switch to another account at the IdP.

@@ -11,12 +11,11 @@ pub mod name;
 
 use std::borrow::Cow;
 
-use castor_proto::ids::TicketTime;
-
 use attributes::Attribute;
 pub use attributes::{
     AttributeOrigin, SourceAttributes, UnknownAttribute, UnknownCause, UserAttributes,
 };
+use castor_proto::time::TicketTime;
 pub use codec::{is_internal, is_reserved};
 pub use login::{AccountId, FactorProof, HookScope, LoginFacts, LoginMethod, UpstreamLogin};
 pub use name::{TypedName, UserKey, UserName, UserNameError};

@@ -1,7 +1,7 @@
 //! How a user authenticated. These facts follow the user into later sessions, offline sessions and proxy-granting tickets.
 
-use castor_proto::ids::{TicketTime, WallMs};
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::{TicketTime, WallMs};
 
 use crate::attributes::Attributes;
 use crate::codec;

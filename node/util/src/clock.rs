@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use castor_proto::time::WallMs;
+
 /// Wall clock in milliseconds since the Unix epoch, for display and records.
 #[derive(Clone, Debug, Default)]
 pub struct Clock(Option<Arc<AtomicU64>>);
@@ -18,31 +20,32 @@ impl Clock {
     }
 
     /// Creates a clock that stays at `wall_ms` until it is set.
-    pub fn manual(wall_ms: u64) -> Self {
-        Self(Some(Arc::new(AtomicU64::new(wall_ms))))
+    pub fn manual(wall_ms: WallMs) -> Self {
+        Self(Some(Arc::new(AtomicU64::new(wall_ms.as_millis()))))
     }
 
     /// Sets a manual clock. Has no effect on the system clock.
-    pub fn set(&self, wall_ms: u64) {
+    pub fn set(&self, wall_ms: WallMs) {
         if let Some(manual) = &self.0 {
-            manual.store(wall_ms, Ordering::SeqCst);
+            manual.store(wall_ms.as_millis(), Ordering::SeqCst);
         }
     }
 
-    /// Returns the milliseconds since the Unix epoch, or 0 for an earlier time.
+    /// Returns the wall time, or the Unix epoch for an earlier time.
     #[expect(
         clippy::disallowed_methods,
         reason = "this file is where the clock is read"
     )]
-    pub fn wall_ms(&self) -> u64 {
-        match &self.0 {
+    pub fn wall_ms(&self) -> WallMs {
+        let ms = match &self.0 {
             Some(manual) => manual.load(Ordering::SeqCst),
             None => SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |since| {
                     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
                 }),
-        }
+        };
+        WallMs::from_millis(ms)
     }
 
     /// Returns the current time as a timestamp.
@@ -52,16 +55,21 @@ impl Clock {
 }
 
 /// Formats a time with exactly three fractional digits, so that columns align.
-pub fn format_timestamp(wall_ms: u64) -> String {
+pub fn format_timestamp(wall_ms: WallMs) -> String {
     format!("{:.3}", timestamp(wall_ms))
 }
 
-/// Converts milliseconds to a timestamp. A value out of range becomes the epoch.
-pub fn timestamp(wall_ms: u64) -> jiff::Timestamp {
-    i64::try_from(wall_ms)
+/// Converts wall time to a timestamp. A value out of range becomes the epoch.
+pub fn timestamp(wall_ms: WallMs) -> jiff::Timestamp {
+    i64::try_from(wall_ms.as_millis())
         .ok()
         .and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok())
         .unwrap_or_default()
+}
+
+/// Converts a timestamp to wall time. A time before the epoch becomes the epoch.
+pub fn from_timestamp(timestamp: jiff::Timestamp) -> WallMs {
+    WallMs::from_millis(u64::try_from(timestamp.as_millisecond()).unwrap_or(0))
 }
 
 /// Reads the monotonic clock.

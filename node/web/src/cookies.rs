@@ -248,10 +248,11 @@ pub(crate) mod tests {
     use castor_proto::ids::NodeName;
     use castor_proto::seal::{ClusterKey, KeyId};
     use castor_proto::ticket::{IdKeys, IdParts, random_part};
+    use castor_proto::time::WallMs;
 
     fn key(id: u32) -> ClusterKey {
         let byte = u8::try_from(id).unwrap();
-        ClusterKey::new(KeyId(id), [byte; 32].into(), 0)
+        ClusterKey::new(KeyId(id), [byte; 32].into(), WallMs::ZERO)
     }
 
     /// A key ring with a current key and, if given, a previous one.

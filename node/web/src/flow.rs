@@ -5,10 +5,10 @@
 //! open overnight has to be loaded again.
 
 use castor_proto::fields::{Fields, KNOWN};
-use castor_proto::ids::WallMs;
 use castor_proto::limits::MAX_SERVICE_URL_BYTES;
 use castor_proto::seal::aead::{Nonce, SealedValue};
 use castor_proto::seal::{KeyPurpose, KeyRing};
+use castor_proto::time::TicketTime;
 
 const SEALING_CONTEXT: &[u8] = b"execution";
 /// The format without fields. In the other format, the fields follow the service.
@@ -51,7 +51,7 @@ impl FlowState {
     ///
     /// # Errors
     /// [`FlowError::TooLarge`].
-    pub fn seal(&self, ring: &KeyRing, nonce: Nonce, now: WallMs) -> Result<String, FlowError> {
+    pub fn seal(&self, ring: &KeyRing, nonce: Nonce, now: TicketTime) -> Result<String, FlowError> {
         let method = self.method.as_deref().unwrap_or_default();
         let service = self.service.as_deref().unwrap_or_default();
         let method_len = u8::try_from(method.len()).map_err(|_| FlowError::TooLarge)?;
@@ -65,7 +65,7 @@ impl FlowState {
         } else {
             VERSION
         });
-        bytes.extend_from_slice(&now.to_be_bytes());
+        bytes.extend_from_slice(&now.as_millis().to_be_bytes());
         bytes.push(u8::from(self.renew) | u8::from(self.is_saml1) << 1);
         bytes.push(method_len);
         bytes.extend_from_slice(method.as_bytes());
@@ -87,7 +87,7 @@ impl FlowState {
     pub fn open(
         text: &str,
         ring: &KeyRing,
-        now: WallMs,
+        now: TicketTime,
         lifetime_ms: u64,
     ) -> Result<Self, FlowError> {
         let sealed = SealedValue::from_text(text).map_err(|_| FlowError::Forged)?;
@@ -104,7 +104,7 @@ impl FlowState {
         }
     }
 
-    fn decode(bytes: &[u8]) -> Option<(WallMs, Self)> {
+    fn decode(bytes: &[u8]) -> Option<(TicketTime, Self)> {
         let (version, rest) = bytes.split_first()?;
         let (issued_at, rest) = rest.split_first_chunk::<8>()?;
         let (flags, rest) = rest.split_first()?;
@@ -132,7 +132,10 @@ impl FlowState {
         };
         // A node of the later release would accept the form. This one shows it again.
         let is_understood = state.fields.are_understood(KNOWN);
-        is_understood.then_some((u64::from_be_bytes(*issued_at), state))
+        is_understood.then_some((
+            TicketTime::from_millis(u64::from_be_bytes(*issued_at)),
+            state,
+        ))
     }
 }
 
@@ -166,8 +169,8 @@ mod tests {
                 fields: Fields::new(vec![field]).unwrap(),
                 ..state()
             };
-            let text = later.seal(&ring, [7; 24], 0).unwrap();
-            let opened = FlowState::open(&text, &ring, 0, 10);
+            let text = later.seal(&ring, [7; 24], TicketTime::ZERO).unwrap();
+            let opened = FlowState::open(&text, &ring, TicketTime::ZERO, 10);
             let expected = if essential {
                 Err(FlowError::Forged)
             } else {
@@ -179,31 +182,38 @@ mod tests {
 
     #[test]
     fn state_opens_until_it_expires() {
-        let text = state().seal(&ring(1, None), [7; 24], 1_000_000).unwrap();
+        let text = state()
+            .seal(&ring(1, None), [7; 24], TicketTime::from_millis(1_000_000))
+            .unwrap();
         let open = |now| FlowState::open(&text, &ring(2, Some(1)), now, 10_000);
-        assert_eq!(open(1_000_000), Ok(state()));
-        assert_eq!(open(1_010_000), Ok(state()));
-        assert_eq!(open(1_010_001), Err(FlowError::Stale));
+        assert_eq!(open(TicketTime::from_millis(1_000_000)), Ok(state()));
+        assert_eq!(open(TicketTime::from_millis(1_010_000)), Ok(state()));
         assert_eq!(
-            open(990_000),
+            open(TicketTime::from_millis(1_010_001)),
+            Err(FlowError::Stale)
+        );
+        assert_eq!(
+            open(TicketTime::from_millis(990_000)),
             Ok(state()),
             "issued by a node a little ahead"
         );
-        assert_eq!(open(100), Err(FlowError::Stale));
+        assert_eq!(open(TicketTime::from_millis(100)), Err(FlowError::Stale));
     }
 
     #[test]
     fn forged_and_foreign_states_are_refused() {
-        let text = state().seal(&ring(1, None), [7; 24], 0).unwrap();
+        let text = state()
+            .seal(&ring(1, None), [7; 24], TicketTime::ZERO)
+            .unwrap();
         let mut altered = text.clone().into_bytes();
         let last = altered.len() - 3;
         altered[last] = if altered[last] == b'A' { b'B' } else { b'A' };
         let altered = String::from_utf8(altered).unwrap();
         for bad in ["", "e1s1", "!!", &text[..20], &*altered] {
-            let opened = FlowState::open(bad, &ring(1, None), 0, 10);
+            let opened = FlowState::open(bad, &ring(1, None), TicketTime::ZERO, 10);
             assert_eq!(opened, Err(FlowError::Forged), "{bad}");
         }
-        let other = FlowState::open(&text, &ring(3, None), 0, 10);
+        let other = FlowState::open(&text, &ring(3, None), TicketTime::ZERO, 10);
         assert_eq!(other, Err(FlowError::Forged));
     }
 
@@ -211,7 +221,7 @@ mod tests {
     fn long_services_are_refused() {
         let mut long = state();
         long.service = Some("x".repeat(MAX_SERVICE_URL_BYTES + 1));
-        let sealed = long.seal(&ring(1, None), [0; 24], 0);
+        let sealed = long.seal(&ring(1, None), [0; 24], TicketTime::ZERO);
         assert_eq!(sealed, Err(FlowError::TooLarge));
     }
 
@@ -224,14 +234,14 @@ mod tests {
         ) {
             let fields = Fields::default();
             let state = FlowState { service, is_saml1: !renew, renew, method, fields };
-            let text = state.seal(&ring(1, None), [1; 24], 5).unwrap();
+            let text = state.seal(&ring(1, None), [1; 24], TicketTime::from_millis(5)).unwrap();
             prop_assert!(text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)));
-            prop_assert_eq!(FlowState::open(&text, &ring(1, None), 5, 5), Ok(state));
+            prop_assert_eq!(FlowState::open(&text, &ring(1, None), TicketTime::from_millis(5), 5), Ok(state));
         }
 
         #[test]
         fn opening_never_panics(text in "[A-Za-z0-9_-]{0,200}") {
-            let _ = FlowState::open(&text, &ring(1, None), 0, 1);
+            let _ = FlowState::open(&text, &ring(1, None), TicketTime::ZERO, 1);
         }
     }
 }

@@ -234,9 +234,10 @@ mod tests {
 
     use super::*;
     use crate::seal::keyring::ClusterKey;
+    use crate::time::WallMs;
 
     fn key(id: u32) -> ClusterKey {
-        ClusterKey::new(KeyId(id), Zeroizing::new([id as u8; 32]), 0)
+        ClusterKey::new(KeyId(id), Zeroizing::new([id as u8; 32]), WallMs::ZERO)
     }
 
     fn ring(id: u32) -> KeyRing {

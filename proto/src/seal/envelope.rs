@@ -399,6 +399,7 @@ mod tests {
     use super::*;
     use crate::codec;
     use crate::seal::keyring::ClusterKey;
+    use crate::time::WallMs;
 
     const INCARNATION: Incarnation = Incarnation([0x5a; 16]);
 
@@ -407,7 +408,7 @@ mod tests {
     }
 
     fn ring(id: u32, fill: u8) -> KeyRing {
-        let key = ClusterKey::new(KeyId(id), Zeroizing::new([fill; 32]), 0);
+        let key = ClusterKey::new(KeyId(id), Zeroizing::new([fill; 32]), WallMs::ZERO);
         KeyRing::new(None, key, None).unwrap()
     }
 

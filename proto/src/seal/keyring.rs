@@ -18,6 +18,7 @@ use zeroize::{Zeroize, Zeroizing};
 use crate::error::{KeyLineError, KeyRingError};
 use crate::limits::MAX_KEY_FILE_BYTES;
 use crate::seal::base64url;
+use crate::time::WallMs;
 
 /// Public name of a key: a random number, written as eight hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -150,13 +151,13 @@ impl KeyRole {
 pub struct ClusterKey {
     id: KeyId,
     secret: Zeroizing<[u8; 32]>,
-    created: u64,
+    created: WallMs,
 }
 
 impl ClusterKey {
-    /// Creates a key from fresh random bytes. `created` is in milliseconds since the Unix epoch.
+    /// Creates a key from fresh random bytes.
     #[must_use]
-    pub fn new(id: KeyId, secret: Zeroizing<[u8; 32]>, created: u64) -> Self {
+    pub fn new(id: KeyId, secret: Zeroizing<[u8; 32]>, created: WallMs) -> Self {
         Self {
             id,
             secret,
@@ -176,9 +177,9 @@ impl ClusterKey {
         &self.secret
     }
 
-    /// Returns the creation time in milliseconds since the Unix epoch.
+    /// Returns the creation time.
     #[must_use]
-    pub fn created(&self) -> u64 {
+    pub fn created(&self) -> WallMs {
         self.created
     }
 
@@ -459,7 +460,11 @@ mod tests {
     use super::*;
 
     fn key(id: u32, fill: u8) -> ClusterKey {
-        ClusterKey::new(KeyId(id), Zeroizing::new([fill; 32]), 1_700_000_000_000)
+        ClusterKey::new(
+            KeyId(id),
+            Zeroizing::new([fill; 32]),
+            WallMs::from_millis(1_700_000_000_000),
+        )
     }
 
     #[test]
@@ -554,6 +559,7 @@ mod tests {
 
         #[test]
         fn key_line_round_trips(id: u32, created: u64, secret: [u8; 32]) {
+            let created = WallMs::from_millis(created);
             prop_assume!(secret != [0; 32]);
             let key = ClusterKey::new(KeyId(id), Zeroizing::new(secret), created);
             let (role, parsed) = ClusterKey::parse_line(&key.format_line(KeyRole::Next)).unwrap();

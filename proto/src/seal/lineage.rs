@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::KeyId;
+use crate::time::WallMs;
 
 const FORMER_KEYS: &str = "# former keys:";
 const TOKEN_ROUND: &str = "# token replacement round:";
@@ -16,7 +17,7 @@ pub struct KeyLineage {
     /// belonging to its cluster.
     pub former_keys: BTreeSet<KeyId>,
     /// For join keys, the round of `castor token renew` that wrote them, and its date.
-    pub token_round: Option<(u8, crate::ids::WallMs)>,
+    pub token_round: Option<(u8, WallMs)>,
 }
 
 impl KeyLineage {

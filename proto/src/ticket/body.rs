@@ -3,9 +3,10 @@
 use crate::codec::{self, SchemaRead, SchemaWrite};
 use crate::error::DecodeError;
 use crate::fields::Fields;
-use crate::ids::{Incarnation, Member, TicketTime};
+use crate::ids::{Incarnation, Member};
 use crate::limits;
 use crate::ticket::{Payload, TicketId, TicketKey, TicketKind};
+use crate::time::TicketTime;
 
 /// Everything about a ticket that is fixed when it is issued.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -111,8 +112,14 @@ impl TicketBody {
                 .skip(i + 1)
                 .all(|other| other.node != m.node)
         });
-        let times = [self.created, self.hard_expiry, self.idle_ms];
-        let times_ok = times.iter().all(|time| *time <= limits::MAX_WALL_MS);
+        let times = [
+            self.created.as_millis(),
+            self.hard_expiry.as_millis(),
+            self.idle_ms,
+        ];
+        let times_ok = times
+            .iter()
+            .all(|time| *time <= limits::MAX_TICKET_TIME.as_millis());
         let root_ok = self.kind() != TicketKind::Tgt || self.ancestors.is_empty();
         if id_ok
             && view_ok

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::codec::{SchemaRead, SchemaWrite};
-use crate::ids::TicketTime;
 use crate::ticket::TicketKind;
+use crate::time::TicketTime;
 
 /// The user who logged in, with all attributes that services may get.
 #[derive(Clone, Debug, PartialEq, Eq, Default, SchemaRead, SchemaWrite)]

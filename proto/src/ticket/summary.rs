@@ -11,9 +11,10 @@ use memchr::memmem::Finder;
 use crate::codec::{self, SchemaRead};
 use crate::error::DecodeError;
 use crate::fields::Fields;
-use crate::ids::{Member, TicketTime};
+use crate::ids::Member;
 use crate::limits;
 use crate::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
+use crate::time::TicketTime;
 
 /// The fields of a valid body that are needed to store it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,12 +130,18 @@ impl BodySummary {
         let (_, fields) = codec::decode_first::<SessionTail<'_>>(rest).ok()?;
         Fields::decode(fields).ok()?;
         let id = std::str::from_utf8(head.id).ok()?;
-        let times = [head.created, head.hard_expiry, head.idle_ms];
+        let times = [
+            head.created.as_millis(),
+            head.hard_expiry.as_millis(),
+            head.idle_ms,
+        ];
         let is_valid = is_utf8
             && TicketId::kind_if_valid(id) == Some(TicketKind::Tgt)
             && head.ancestors.is_empty()
             && head.view.is_empty()
-            && times.iter().all(|time| *time <= limits::MAX_WALL_MS);
+            && times
+                .iter()
+                .all(|time| *time <= limits::MAX_TICKET_TIME.as_millis());
         is_valid.then(|| Self {
             key: TicketKey::from_id(id),
             kind: TicketKind::Tgt,

@@ -132,7 +132,10 @@ fn encoding_matches_bincode() {
         let mirror = oracle_decode::<MirrorBody>(&bytes).unwrap_or_else(|| panic!("{name}"));
         assert_eq!(oracle_encode(&mirror), bytes, "{name}");
         assert_eq!(mirror.id, body.id.as_str());
-        assert_eq!((mirror.created, mirror.key_id), (body.created, body.key_id));
+        assert_eq!(
+            (mirror.created, mirror.key_id),
+            (body.created.as_millis(), body.key_id)
+        );
     }
     for entry in samples::entries() {
         let bytes = codec::encode(&entry);

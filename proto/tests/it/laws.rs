@@ -9,13 +9,14 @@ use castor_proto::failures::FailureCount;
 use castor_proto::ids::ClaimId;
 use castor_proto::limits::MAX_VISITED_SERVICES;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 fn service_use() -> impl Strategy<Value = ServiceUse> {
     (0..50u64, 0..3u8).prop_map(|(stamp, index)| ServiceUse {
-        stamp,
+        stamp: TicketTime::from_millis(stamp),
         ticket: format!("ST-{index}"),
         url: format!("https://{index}.example.org/"),
     })
@@ -43,14 +44,14 @@ prop_compose! {
         destroyed in option::of(reason()),
         decided in option::of(Just(ClaimId([7; 16]))),
     ) -> Entry {
-        let mut entry = Entry::bottom(TicketKey([5; 16]), TicketKind::Tgt, 1_000);
+        let mut entry = Entry::bottom(TicketKey([5; 16]), TicketKind::Tgt, TicketTime::from_millis(1_000));
         entry.body = body;
-        entry.last_used = last_used;
+        entry.last_used = TicketTime::from_millis(last_used);
         entry.services = services.into_iter().map(|(key, s)| (ServiceKey(key), s)).collect();
         entry.services.sort();
         entry.services.dedup_by_key(|(key, _)| *key);
         entry.services.truncate(MAX_VISITED_SERVICES);
-        entry.watermarks = watermarks.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
+        entry.watermarks = watermarks.into_iter().map(|(key, stamp)| (ServiceKey(key), TicketTime::from_millis(stamp))).collect();
         entry.watermarks.sort();
         entry.watermarks.dedup_by_key(|(key, _)| *key);
         entry.destroyed = destroyed;
@@ -67,7 +68,7 @@ fn join_entries(mut a: Entry, b: &Entry) -> Entry {
 prop_compose! {
     /// An arbitrary value of a login failure counter.
     fn failed()(count in 1..20u32, forgiven in 0..20u32, last in 0..50u64) -> FailureCount {
-        FailureCount { count, forgiven: forgiven.min(count), last }
+        FailureCount { count, forgiven: forgiven.min(count), last: TicketTime::from_millis(last) }
     }
 }
 
@@ -153,7 +154,11 @@ proptest! {
 
 #[test]
 fn conflicting_decisions_are_flagged_and_converge() {
-    let mut a = Entry::bottom(TicketKey([5; 16]), TicketKind::St, 1_000);
+    let mut a = Entry::bottom(
+        TicketKey([5; 16]),
+        TicketKind::St,
+        TicketTime::from_millis(1_000),
+    );
     let mut b = a.clone();
     a.decided = Some(ClaimId([1; 16]));
     b.decided = Some(ClaimId([2; 16]));

@@ -17,9 +17,10 @@ use castor_proto::ticket::{
     IdKeys, IdParts, Payload, Pgt, Principal, Pt, St, Tgt, TicketBody, TicketId, TicketKey,
     TicketKind, Tst,
 };
+use castor_proto::time::TicketTime;
 use castor_proto::version::VersionRange;
 
-pub(crate) const NOW: u64 = 1_795_000_000_000;
+pub(crate) const NOW: TicketTime = TicketTime::from_millis(1_795_000_000_000);
 
 pub(crate) fn node(number: u8) -> NodeName {
     NodeName::parse(&format!("node-{number}")).unwrap()
@@ -457,8 +458,13 @@ fn failures() -> PeerMessage {
     };
     PeerMessage::Failures {
         counters: vec![
-            counter(None, 300, 0, 1_795_000_059_999),
-            counter(Some([8; 16]), 5, 5, 1_795_000_060_000),
+            counter(None, 300, 0, TicketTime::from_millis(1_795_000_059_999)),
+            counter(
+                Some([8; 16]),
+                5,
+                5,
+                TicketTime::from_millis(1_795_000_060_000),
+            ),
         ],
     }
 }

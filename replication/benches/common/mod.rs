@@ -9,6 +9,7 @@ use std::sync::Arc;
 use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::{Incarnation, Member, NodeName};
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::{TicketTime, WallMs};
 use castor_replication::engine::{
     Command, Config, Engine, Input, NewReusableTicket, Now, Output, Reply, Stats, TicketKeys,
     TicketStore,
@@ -90,7 +91,10 @@ impl SingleNode {
 
 pub(crate) fn now_at(mono: u64) -> Now {
     let wall = 1_800_000_000_000 + mono / 1_000;
-    Now { mono, wall }
+    Now {
+        mono,
+        wall: WallMs::from_millis(wall),
+    }
 }
 
 /// Records visits to a range of services. The ticket ids have the form used in a three-node
@@ -100,7 +104,7 @@ pub(crate) fn visit(node: &mut SingleNode, key: TicketKey, range: std::ops::Rang
     let service_use = |index: u64| {
         let url = format!("https://app{index}.example.org/login/cas");
         let used = ServiceUse {
-            stamp: 1_800_000_000_000 + index,
+            stamp: TicketTime::from_millis(1_800_000_000_000 + index),
             ticket: format!(
                 "ST-{}-AbCdEfGhIjKlMnOpQrStUvWxYz012345678-abcdefghijkl",
                 1_234_567 + index

@@ -1,6 +1,7 @@
 //! The sample session that all benchmarks create.
 
 use castor_proto::ticket::{Payload, Principal, Tgt};
+use castor_proto::time::TicketTime;
 use castor_replication::engine::NewReusableTicket;
 
 pub(crate) fn user_name(number: u64) -> String {
@@ -17,7 +18,7 @@ pub(crate) fn session_with(user: u64, attributes: Vec<(String, Vec<String>)>) ->
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
             principal: Principal { id, attributes },
-            authenticated_at: 0,
+            authenticated_at: TicketTime::ZERO,
             handler: "bench".into(),
             remember_me: false,
             client_address: "192.0.2.7".into(),

@@ -3,9 +3,10 @@
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
 use castor_proto::fields::Fields;
-use castor_proto::ids::{ClaimId, Member, NodeName, TicketTime, WallMs, ZoneName};
+use castor_proto::ids::{ClaimId, Member, NodeName, ZoneName};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
+use castor_proto::time::{TicketTime, WallMs};
 use castor_proto::version::WireVersion;
 
 use crate::clock::wall_time::HostClock;

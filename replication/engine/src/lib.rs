@@ -43,9 +43,10 @@ mod timers;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use castor_proto::ids::{Member, NodeName, TicketTime};
+use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::rounds::{DigestResponse, ReplicationPosition};
+use castor_proto::time::TicketTime;
 
 pub use bootstrap::start_alone::StartBlocked;
 pub use clock::wall_time::{HostClock, WallOffset};
@@ -195,7 +196,7 @@ impl Engine {
 
         let clock = TicketClock::new(now, config.tolerance_ms, store.clock_base());
         store.set_clock_base(clock.base());
-        let host_offset = now.wall as i64 - clock.ticket_time(now) as i64;
+        let host_offset = now.wall.offset_from(clock.ticket_time(now));
         let tolerance_ms = config.tolerance_ms;
         let op_ids = ops::OpIdGenerator::new(random.u64() >> 1);
         let mut engine = Self {
@@ -208,7 +209,7 @@ impl Engine {
             config,
             now,
             wall_clock: WallClock::new(tolerance_ms, host_offset),
-            clock_acquired_at: 0,
+            clock_acquired_at: TicketTime::ZERO,
             clock,
             store,
             stats,

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::fields::FieldError;
-use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
+use castor_proto::ids::{Member, NodeName, ZoneName};
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey};
+use castor_proto::time::TicketTime;
 use castor_proto::version::WireVersion;
 use castor_proto::voters::VoterRecord;
 

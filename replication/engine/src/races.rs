@@ -13,6 +13,7 @@ use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::ids::{ClaimId, Incarnation, Member, NodeName};
 use castor_proto::message::Phase;
 use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketId, TicketKey, TicketKind};
+use castor_proto::time::{TicketTime, WallMs};
 use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::sync::mpsc::{SyncSender, sync_channel};
 use shuttle::{Runner, thread};
@@ -57,7 +58,7 @@ fn assert_mutant_killed(mutant: &str, scenario: impl Fn() + Send + Sync + 'stati
 }
 
 fn delta_with(make: impl FnOnce(&mut Entry)) -> Entry {
-    let mut entry = Entry::bottom(KEY, TicketKind::Tgt, 1_000);
+    let mut entry = Entry::bottom(KEY, TicketKind::Tgt, TicketTime::from_millis(1_000));
     make(&mut entry);
     entry
 }
@@ -67,7 +68,7 @@ fn tombstone() -> Entry {
 }
 
 fn use_delta(at: u64) -> Entry {
-    delta_with(|entry| entry.last_used = at)
+    delta_with(|entry| entry.last_used = TicketTime::from_millis(at))
 }
 
 /// Changes an entry: in one step, as the store does, or in two.
@@ -100,7 +101,7 @@ fn concurrent_joins(join: Join) {
     let reader = {
         let store = Arc::clone(&store);
         thread::spawn(move || {
-            let (mut gone, mut newest) = (false, 0);
+            let (mut gone, mut newest) = (false, TicketTime::ZERO);
             for _ in 0..4 {
                 let entry = store.entry(&KEY).expect("an entry does not vanish");
                 assert!(entry.destroyed.is_some() >= gone, "nothing comes back");
@@ -114,7 +115,7 @@ fn concurrent_joins(join: Join) {
     }
     let entry = store.entry(&KEY).unwrap();
     assert!(
-        entry.destroyed.is_some() && entry.last_used == 9,
+        entry.destroyed.is_some() && entry.last_used == TicketTime::from_millis(9),
         "{entry:?}"
     );
     assert_eq!(
@@ -162,16 +163,18 @@ fn exactly_one_thread_destroys_session() {
 /// A peer's delta extends an entry just as it is due for deletion. The entry must survive and
 /// remain scheduled for expiry.
 fn late_extension(try_remove: fn(&TicketStore) -> bool) {
-    const NOW: u64 = 5_000;
+    const NOW: TicketTime = TicketTime::from_millis(5_000);
     let store = Arc::new(TicketStore::new([1; 32]));
     let mut index = ExpiryIndex::default();
     store.join(&use_delta(1));
-    index.schedule(KEY, 1_000);
+    index.schedule(KEY, TicketTime::from_millis(1_000));
     let extender = {
         let store = Arc::clone(&store);
         thread::spawn(move || {
             store
-                .join(&delta_with(|entry| entry.hard_expiry = 9_000))
+                .join(&delta_with(|entry| {
+                    entry.hard_expiry = TicketTime::from_millis(9_000)
+                }))
                 .inserted
         })
     };
@@ -182,15 +185,20 @@ fn late_extension(try_remove: fn(&TicketStore) -> bool) {
     }
     let reinserted = extender.join().unwrap();
     let entry = store.entry(&KEY).expect("it lives until 9,000");
-    assert_eq!(entry.hard_expiry, 9_000);
-    assert!(reinserted || index.is_due(10_000), "nobody will forget it");
+    assert_eq!(entry.hard_expiry, TicketTime::from_millis(9_000));
+    assert!(
+        reinserted || index.is_due(TicketTime::from_millis(10_000)),
+        "nobody will forget it"
+    );
 }
 
 #[test]
 fn entry_extended_during_removal_is_kept() {
     assert_passes(|| {
         late_extension(|store| {
-            let gone = store.remove_if(&KEY, |entry| entry.hard_expiry <= 5_000);
+            let gone = store.remove_if(&KEY, |entry| {
+                entry.hard_expiry <= TicketTime::from_millis(5_000)
+            });
             gone.is_some()
         });
     });
@@ -198,7 +206,7 @@ fn entry_extended_during_removal_is_kept() {
         late_extension(|store| {
             let expired = store
                 .entry(&KEY)
-                .is_some_and(|entry| entry.hard_expiry <= 5_000);
+                .is_some_and(|entry| entry.hard_expiry <= TicketTime::from_millis(5_000));
             expired && store.remove_if(&KEY, |_| true).is_some()
         });
     });
@@ -302,14 +310,14 @@ impl SingleNode {
 }
 
 fn now_at(mono: u64) -> Now {
-    let wall = 1_800_000_000_000 + mono / 1_000;
+    let wall = WallMs::from_millis(1_800_000_000_000 + mono / 1_000);
     Now { mono, wall }
 }
 
 fn issue_ticket(node: &mut SingleNode) -> TicketId {
     let payload = Payload::Tgt(Tgt {
         principal: Principal::default(),
-        authenticated_at: 0,
+        authenticated_at: TicketTime::ZERO,
         handler: "test".into(),
         remember_me: false,
         client_address: "192.0.2.1".into(),

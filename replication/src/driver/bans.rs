@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use castor_proto::ids::{NodeName, WallMs};
+use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 
 /// The banned names, each with the time of its ban.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,8 +41,11 @@ mod tests {
     #[test]
     fn only_certificate_issued_by_token_after_ban_is_admitted() {
         let [banned, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
-        let bans: BanList = [(banned.clone(), 10)].into_iter().collect();
-        let refused = [None, Some(9), Some(10), Some(11)].map(|at| bans.refuses(&banned, at));
+        let bans: BanList = [(banned.clone(), WallMs::from_millis(10))]
+            .into_iter()
+            .collect();
+        let refused = [None, Some(9), Some(10), Some(11)]
+            .map(|at| bans.refuses(&banned, at.map(WallMs::from_millis)));
         assert_eq!(refused, [true, true, true, false]);
         assert!(!bans.refuses(&other, None));
     }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use castor_proto::ids::NodeName;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyId;
+use castor_proto::time::WallMs;
 use chitchat::NodeState;
 use tokio::sync::{mpsc, oneshot, watch};
 

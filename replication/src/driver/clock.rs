@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use castor_proto::ids::WallMs;
 use castor_proto::seal::aead::Nonce;
+use castor_proto::time::WallMs;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ pub fn fill_random(bytes: &mut [u8]) -> Result<(), std::io::Error> {
 #[must_use]
 pub fn wall_ms() -> WallMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    milliseconds(since.unwrap_or(Duration::ZERO))
+    WallMs::from_millis(milliseconds(since.unwrap_or(Duration::ZERO)))
 }
 
 /// The runtime's monotonic clock, for time limits.

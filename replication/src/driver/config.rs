@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ids::{Member, WallMs, ZoneName};
+use castor_proto::ids::{Member, ZoneName};
 use castor_proto::message::Phase;
 use castor_proto::version::VersionRange;
 
@@ -20,7 +20,7 @@ pub struct NetworkConfig {
     /// The zone that this node announces.
     pub zone: Option<ZoneName>,
     /// Rises with every start of this node: the wall clock at the start, in milliseconds.
-    pub generation: WallMs,
+    pub generation: u64,
     /// Where to listen; port 0 takes a free one.
     pub listen: SocketAddr,
     /// Where peers reach this node; port 0 stands for the port listened on.
@@ -57,7 +57,7 @@ impl NetworkConfig {
         Self {
             me,
             zone: None,
-            generation: clock::wall_ms(),
+            generation: clock::wall_ms().as_millis(),
             listen,
             advertise,
             advertise_name: None,

@@ -518,6 +518,7 @@ mod tests {
     use castor_proto::delta::DestroyReason;
     use castor_proto::seal::{ClusterKey, KeyId};
     use castor_proto::ticket::{IdKeys, IdParts, TicketKey, TicketKind, random_part};
+    use castor_proto::time::{TicketTime, WallMs};
 
     use super::*;
     use crate::driver::memory::MemoryNet;
@@ -528,7 +529,7 @@ mod tests {
     }
 
     fn key(id: u32) -> ClusterKey {
-        ClusterKey::new(KeyId(id), [id as u8; 32].into(), 0)
+        ClusterKey::new(KeyId(id), [id as u8; 32].into(), WallMs::ZERO)
     }
 
     fn id(ring: &KeyRing, nodes: &[&NodeName]) -> TicketId {
@@ -580,7 +581,13 @@ mod tests {
 
     #[test]
     fn only_logins_and_logouts_are_awaited() {
-        let bottom = || Entry::bottom(TicketKey([1; 16]), TicketKind::Tgt, 1);
+        let bottom = || {
+            Entry::bottom(
+                TicketKey([1; 16]),
+                TicketKind::Tgt,
+                TicketTime::from_millis(1),
+            )
+        };
         let session = Entry {
             body: Some([7].into()),
             ..bottom()
@@ -590,7 +597,7 @@ mod tests {
             ..bottom()
         };
         let used = Entry {
-            last_used: 1,
+            last_used: TicketTime::from_millis(1),
             ..bottom()
         };
         assert!(!is_awaited(&[]) && !is_awaited(&[used.clone(), used.clone()]));

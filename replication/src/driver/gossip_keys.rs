@@ -3,6 +3,7 @@
 
 use castor_proto::limits;
 use castor_proto::message::Phase;
+use castor_proto::time::TicketTime;
 use castor_proto::version::CURRENT;
 
 use crate::engine::{HostClock, UpgradeState, WallOffset};
@@ -56,14 +57,14 @@ pub(super) fn format_clock(clock: &HostClock) -> String {
 pub(super) fn parse_clock(text: &str) -> Option<HostClock> {
     let mut numbers = text.split(' ').map(|number| {
         let number = number.parse::<i64>().ok();
-        number.filter(|number| number.unsigned_abs() <= limits::MAX_WALL_MS)
+        number.filter(|number| number.unsigned_abs() <= limits::MAX_TICKET_TIME.as_millis())
     });
     let mut next = || numbers.next().flatten();
     Some(HostClock {
-        since: next()?.try_into().ok()?,
+        since: TicketTime::from_millis(next()?.try_into().ok()?),
         ahead_ms: next()?,
         wall_offset: WallOffset {
-            chosen_at: next()?.try_into().ok()?,
+            chosen_at: TicketTime::from_millis(next()?.try_into().ok()?),
             ahead_ms: next()?,
         },
     })
@@ -98,10 +99,10 @@ mod tests {
     #[test]
     fn clock_round_trips_and_invalid_text_is_rejected() {
         let clock = HostClock {
-            since: 1_797_778_797_680,
+            since: TicketTime::from_millis(1_797_778_797_680),
             ahead_ms: -3_600_000,
             wall_offset: WallOffset {
-                chosen_at: 1_797_778_799_999,
+                chosen_at: TicketTime::from_millis(1_797_778_799_999),
                 ahead_ms: -3_600_002,
             },
         };

@@ -13,10 +13,11 @@ use arc_swap::ArcSwap;
 use castor_engine::{VoterAction, VoterInput};
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
-use castor_proto::ids::{ClaimId, NodeName, WallMs};
+use castor_proto::ids::{ClaimId, NodeName};
 use castor_proto::message::Phase;
 use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
+use castor_proto::time::{TicketTime, WallMs};
 use castor_proto::voters::VoterRecord;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -146,12 +147,12 @@ impl ReplicationHandle {
     }
 
     /// Returns the current ticket time (rule 10), which is independent of the host's clock.
-    pub fn now(&self) -> WallMs {
+    pub fn now(&self) -> TicketTime {
         self.store.ticket_time(self.clock.mono())
     }
 
     /// Converts ticket time to the wall time that users and services see.
-    pub fn to_wall_time(&self, time: WallMs) -> WallMs {
+    pub fn to_wall_time(&self, time: TicketTime) -> WallMs {
         self.store.to_wall_time(time)
     }
 
@@ -454,7 +455,7 @@ impl ReplicationHandle {
         &self,
         key: TicketKey,
         kind: TicketKind,
-        hard_expiry: WallMs,
+        hard_expiry: TicketTime,
         reason: DestroyReason,
     ) -> Result<Destroyed, ReplicationError> {
         let command = Command::Destroy {
@@ -476,7 +477,7 @@ impl ReplicationHandle {
     pub async fn record_logouts_sent(
         &self,
         key: TicketKey,
-        services: Vec<(ServiceKey, WallMs)>,
+        services: Vec<(ServiceKey, TicketTime)>,
     ) -> Result<(), ReplicationError> {
         self.execute(Command::LogoutsSent { key, services })
             .await

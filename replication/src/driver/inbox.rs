@@ -183,6 +183,7 @@ mod tests {
     use castor_proto::message::PeerMessage;
     use castor_proto::seal::{ClusterKey, KeyId};
     use castor_proto::ticket::{Payload, Principal, Tgt};
+    use castor_proto::time::{TicketTime, WallMs};
 
     use super::*;
     use crate::driver::memory::MemoryNet;
@@ -222,7 +223,7 @@ mod tests {
             ancestors: Vec::new(),
             payload: Payload::Tgt(Tgt {
                 principal,
-                authenticated_at: 1,
+                authenticated_at: TicketTime::from_millis(1),
                 handler: "test".into(),
                 remember_me: false,
                 client_address: "192.0.2.7".into(),
@@ -234,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn restarted_engine_keeps_sessions_and_settings() {
-        let key = ClusterKey::new(KeyId(1), [1; 32].into(), 0);
+        let key = ClusterKey::new(KeyId(1), [1; 32].into(), WallMs::ZERO);
         let longest_ms = 91 * 86_400_000;
         let parts = EventLoopParts {
             node: NodeName::parse("n1").unwrap(),

@@ -256,6 +256,7 @@ mod tests {
     use castor_proto::ids::NodeName;
     use castor_proto::limits::MAX_DECODE_BYTES;
     use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
+    use castor_proto::time::WallMs;
     use tokio::sync::mpsc;
 
     use super::*;
@@ -277,7 +278,7 @@ mod tests {
             ca: ca.certificate_pem().as_bytes(),
         };
         let identity = NodeIdentity::from_pem(&files, "blue", &name, wall_ms()).unwrap();
-        let key = ClusterKey::new(KeyId(1), [1; 32].into(), 0);
+        let key = ClusterKey::new(KeyId(1), [1; 32].into(), WallMs::ZERO);
         let ring = Arc::new(KeyRing::new(None, key, None).unwrap());
         let me = Member {
             node: name,

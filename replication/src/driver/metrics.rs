@@ -536,6 +536,7 @@ mod tests {
     use castor_proto::delta::{ServiceKey, ServiceUse};
     use castor_proto::ids::{Incarnation, Member, NodeName};
     use castor_proto::ticket::{Payload, Principal, Tgt};
+    use castor_proto::time::{TicketTime, WallMs};
 
     use super::*;
     use crate::engine::{
@@ -554,8 +555,8 @@ mod tests {
             phase: Some(Phase::Ready),
             lag,
             backlog: 1,
-            acked_at: 0,
-            applied_at: 0,
+            acked_at: TicketTime::ZERO,
+            applied_at: TicketTime::ZERO,
             head: 0,
             acked: 0,
             applied: 0,
@@ -609,7 +610,13 @@ mod tests {
 
     fn execute(engine: &mut Engine, mono: Micros, command: Command) -> Reply {
         let wall = 1_800_000_000_000 + mono / 1_000;
-        engine.handle(Now { mono, wall }, Input::Command(1, command));
+        engine.handle(
+            Now {
+                mono,
+                wall: WallMs::from_millis(wall),
+            },
+            Input::Command(1, command),
+        );
         let mut result = None;
         while let Some(output) = engine.poll() {
             if let Output::Reply(_, reply) = output {
@@ -634,7 +641,7 @@ mod tests {
         let mut mono = 3_600_000_000;
         let start = Now {
             mono,
-            wall: 1_800_000_000_000,
+            wall: WallMs::from_millis(1_800_000_000_000),
         };
         let config = Config::new(me, [3; 32]);
         let mut engine = Engine::new(config, keys, Arc::clone(&store), stats, &[4; 32], 0, start);
@@ -653,7 +660,7 @@ mod tests {
                         id: id.into(),
                         attributes: Vec::new(),
                     },
-                    authenticated_at: 0,
+                    authenticated_at: TicketTime::ZERO,
                     handler: "test".into(),
                     remember_me: false,
                     client_address: "192.0.2.1".into(),
@@ -667,7 +674,7 @@ mod tests {
             };
             let url = "https://app.example.org/".to_owned();
             let visit = ServiceUse {
-                stamp: 1_800_000_000_001,
+                stamp: TicketTime::from_millis(1_800_000_000_001),
                 ticket: "ST-1-abc".into(),
                 url: url.clone(),
             };

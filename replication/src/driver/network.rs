@@ -17,7 +17,7 @@ use bytes::Bytes;
 use castor_proto::codec;
 use castor_proto::delta::Entry;
 use castor_proto::hello::ClusterTag;
-use castor_proto::ids::{Member, NodeName, WallMs};
+use castor_proto::ids::{Member, NodeName};
 use castor_proto::limits::MAX_DECODE_BYTES;
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::seal::KeyRing;
@@ -252,7 +252,7 @@ impl Network {
     }
 
     /// The start time that gossip knows this process by.
-    pub(super) fn generation(&self) -> WallMs {
+    pub(super) fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Relaxed)
     }
 

@@ -9,11 +9,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use castor_proto::ids::WallMs;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::limits::MAX_MEMBERS;
 use castor_proto::message::Lane;
 use castor_proto::seal::{LinkSecret, NodeSigner, PublicKey, ReplayGuard};
+use castor_proto::time::WallMs;
 use castor_proto::version::WireVersion;
 use quinn::Connection;
 use tokio::sync::{Notify, mpsc, watch};

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use castor_proto::ids::{NodeName, WallMs, is_cluster_name};
+use castor_proto::ids::{NodeName, is_cluster_name};
+use castor_proto::time::WallMs;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
@@ -300,7 +301,7 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
 }
 
 fn set_validity(params: &mut CertificateParams, now: WallMs, days: u64) {
-    let to_date = |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_secs(ms / 1_000);
+    let to_date = |time: WallMs| date_time_ymd(1970, 1, 1) + Duration::from_secs(time.as_secs());
     params.not_before = to_date(now.saturating_sub(BACKDATE_MS));
     params.not_after = to_date(now.saturating_add(days.saturating_mul(DAY_MS)));
 }
@@ -350,23 +351,23 @@ mod tests {
     #[test]
     fn invalid_names_are_rejected() {
         assert!(matches!(
-            CertificateAuthority::create("A B", 0, 1),
+            CertificateAuthority::create("A B", WallMs::ZERO, 1),
             Err(PkiError::ClusterName(_))
         ));
         let web = CertificateAuthority::create_web("demo", clock::wall_ms(), 1).unwrap();
         assert!(
-            web.issue_web(&["127.0.0.1".into(), "localhost".into()], 0, 1)
+            web.issue_web(&["127.0.0.1".into(), "localhost".into()], WallMs::ZERO, 1)
                 .is_ok()
         );
         assert!(matches!(
-            web.issue_web(&["ü".into()], 0, 1),
+            web.issue_web(&["ü".into()], WallMs::ZERO, 1),
             Err(PkiError::Name(_))
         ));
     }
 
     #[test]
     fn certificate_for_several_nodes_is_rejected() {
-        let now = 1_800_000_000_000;
+        let now = WallMs::from_millis(1_800_000_000_000);
         let [own, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
         let ca = CertificateAuthority::create("blue", now, 1).unwrap();
         let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use castor_proto::hello::ClusterTag;
-use castor_proto::ids::{Member, WallMs, ZoneName};
+use castor_proto::ids::{Member, ZoneName};
 use castor_proto::message::{FAST_LANE_STREAMS, Lane, Phase};
 use castor_proto::seal::{KeyRing, NodeSigner};
 use castor_proto::version::{VersionRange, WireVersion};
@@ -38,7 +38,7 @@ pub struct MemberInfo {
     /// Name and the incarnation of its highest generation.
     pub member: Member,
     /// Its start time.
-    pub generation: WallMs,
+    pub generation: u64,
     /// Its advertised address.
     pub address: SocketAddr,
     /// Whether the failure detector believes it alive.

@@ -364,7 +364,7 @@ impl Supervisor {
     fn next_incarnation(&mut self) -> io::Result<()> {
         let incarnation = fresh_incarnation()?;
         self.config.me.incarnation = incarnation;
-        self.config.generation = clock::wall_ms().max(self.config.generation + 1);
+        self.config.generation = clock::wall_ms().as_millis().max(self.config.generation + 1);
         self.inbox.prepare_restart(incarnation);
         Ok(())
     }

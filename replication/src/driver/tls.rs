@@ -11,8 +11,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ids::{NodeName, WallMs, is_cluster_name};
+use castor_proto::ids::{NodeName, is_cluster_name};
 use castor_proto::seal::{NodeSigner, PublicKey};
+use castor_proto::time::WallMs;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
@@ -279,9 +280,9 @@ pub struct CertificateDetails {
     pub names: Vec<String>,
     /// Its public key, if that is Ed25519.
     pub ed25519: Option<PublicKey>,
-    /// Valid from, milliseconds since the Unix epoch.
+    /// Valid from.
     pub not_before: WallMs,
-    /// Valid until, milliseconds since the Unix epoch.
+    /// Valid until.
     pub not_after: WallMs,
 }
 
@@ -344,12 +345,12 @@ impl CertificateDetails {
     fn check_time(&self, now: WallMs) -> Result<(), IdentityError> {
         if now > self.not_after {
             return Err(IdentityError::Expired {
-                days: (now - self.not_after) / 86_400_000,
+                days: now.millis_since(self.not_after) / 86_400_000,
             });
         }
         if now < self.not_before {
             return Err(IdentityError::NotYetValid {
-                hours: (self.not_before - now).div_ceil(3_600_000),
+                hours: self.not_before.millis_since(now).div_ceil(3_600_000),
             });
         }
         Ok(())
@@ -383,7 +384,7 @@ fn verify_chain(
         .map_err(unusable)?;
     let (leaf, intermediates) = chain.split_first().ok_or(IdentityError::NoCertificate)?;
     let leaf = EndEntityCert::try_from(leaf).map_err(unusable)?;
-    let time = UnixTime::since_unix_epoch(Duration::from_millis(now));
+    let time = UnixTime::since_unix_epoch(Duration::from_millis(now.as_millis()));
     for usage in [KeyUsage::server_auth(), KeyUsage::client_auth()] {
         leaf.verify_for_usage(
             webpki::ALL_VERIFICATION_ALGS,
@@ -409,7 +410,7 @@ fn unusable(error: rustls::Error) -> IdentityError {
 }
 
 fn milliseconds(seconds: i64) -> WallMs {
-    u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000)
+    WallMs::from_millis(u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000))
 }
 
 #[cfg(test)]
@@ -428,7 +429,7 @@ mod tests {
         pem: &CertifiedKeyPem,
         ca: &CertificateAuthority,
         name: &str,
-        now: u64,
+        now: WallMs,
     ) -> Result<(), IdentityError> {
         let pem = IdentityPem {
             certificate: pem.certificate.as_bytes(),

@@ -137,7 +137,7 @@ fn session(user: &str) -> NewReusableTicket {
         ancestors: Vec::new(),
         payload: Payload::Tgt(Tgt {
             principal,
-            authenticated_at: wall_ms(),
+            authenticated_at: wall_ms().to_ticket_time(0),
             handler: "test".into(),
             remember_me: false,
             client_address: "192.0.2.7".into(),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use castor_proto::ids::{Incarnation, Member, NodeName};
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
+use castor_proto::time::WallMs;
 use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem};
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
 use castor_replication::driver::{
@@ -27,7 +28,7 @@ pub(crate) fn name(text: &str) -> NodeName {
 }
 
 pub(crate) fn key(id: u32) -> ClusterKey {
-    ClusterKey::new(KeyId(id), [id as u8; 32].into(), 0)
+    ClusterKey::new(KeyId(id), [id as u8; 32].into(), WallMs::ZERO)
 }
 
 /// The name, CA and key ring of a test cluster.

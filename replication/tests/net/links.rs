@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use castor_proto::ids::Member;
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::seal::KeyRing;
+use castor_proto::time::WallMs;
 use castor_proto::version::VersionRange;
 use castor_replication::driver::network::SendError;
 use castor_replication::driver::{NetEvent, Transport as _};
@@ -227,7 +228,7 @@ fn banned_node_is_refused_with_reason() {
     nodes[0]
         .network
         .board()
-        .set_banned([(second.node.clone(), 0)].into_iter().collect());
+        .set_banned([(second.node.clone(), WallMs::ZERO)].into_iter().collect());
     let down = |event: NetEvent, peer: &Member| match event {
         NetEvent::LinkDown(member) if member == *peer => Some(()),
         _ => None,

@@ -11,6 +11,7 @@ use castor_proto::ids::Member;
 use castor_proto::limits::MAX_RING_KEYS;
 use castor_proto::message::{Lane, PeerMessage};
 use castor_proto::seal::{KeyRing, NodeSigner};
+use castor_proto::time::WallMs;
 use castor_proto::version::VersionRange;
 use castor_replication::driver::{MemberInfo, NetEvent, Transport as _};
 
@@ -238,8 +239,11 @@ fn altered_replayed_and_misdirected_envelopes_are_dropped_by_reason() {
 fn bad_envelopes(raw: &RawPeer) -> Vec<(&'static str, Vec<u8>)> {
     let good = |sequence| framed(&raw.envelope("n1", sequence, Overrides::default()));
     let ring = |key| Some(Arc::new(KeyRing::new(None, key, None).unwrap()));
-    let mut other_secret =
-        castor_proto::seal::ClusterKey::new(castor_proto::seal::KeyId(1), [99; 32].into(), 0);
+    let mut other_secret = castor_proto::seal::ClusterKey::new(
+        castor_proto::seal::KeyId(1),
+        [99; 32].into(),
+        WallMs::ZERO,
+    );
     let wrong_secret = ring(other_secret.clone());
     other_secret = key(2);
     vec![

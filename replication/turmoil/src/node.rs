@@ -17,6 +17,7 @@ use castor_node::app::routers::{close_when_draining, open_audit};
 use castor_ops::metrics::Metrics;
 use castor_preflight::problem;
 use castor_preflight::{self, NodeInputs};
+use castor_proto::time::WallMs;
 use castor_replication::driver::environment::NetworkEnvironment;
 use castor_replication::driver::{
     Clock, LinkMetrics, MemberInfo, Network, ReplicationHandle, assemble,
@@ -55,7 +56,7 @@ impl TurmoilNode {
         files: Rc<ConfigFiles>,
     ) -> Result<Self, BoxError> {
         let since = turmoil::sim_elapsed().unwrap_or_default();
-        let wall = START_WALL_MS + u64::try_from(since.as_millis())?;
+        let wall = WallMs::from_millis(START_WALL_MS + u64::try_from(since.as_millis())?);
         let wall_clock = WallClock::manual(wall);
         let checked = load_config(index, &files, &wall_clock)?;
         let metrics = Metrics::new(castor_proto::version::CURRENT.number())?;
@@ -65,7 +66,7 @@ impl TurmoilNode {
 
         let advertise = SocketAddr::new(address, PEER_PORT);
         let (mut net, parts) = replica::plan(&checked, advertise, &registry)?;
-        net.generation = wall;
+        net.generation = wall.as_millis();
         net.environment = NetworkEnvironment {
             bind: Arc::new(socket::bind),
             provider: provider::provider(),

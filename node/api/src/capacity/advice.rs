@@ -1,6 +1,7 @@
 //! The response of `GET /admin/v1/capacity`. Utilization is a fraction of the limit: 1 means that
 //! the limit is reached.
 
+use castor_proto::time::WallMs;
 use castor_util::clock;
 use serde::{Deserialize, Serialize};
 
@@ -150,7 +151,7 @@ pub struct MetricPeak {
 impl MetricPeak {
     /// Formats the start of the peak hour in UTC: `2026-10-12 09:00`.
     pub fn format_hour(&self) -> Option<String> {
-        let start = clock::timestamp(self.at_ms?);
+        let start = clock::timestamp(WallMs::from_millis(self.at_ms?));
         Some(start.strftime("%Y-%m-%d %H:%M").to_string())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use castor_proto::limits::MAX_NODES;
+use castor_proto::time::WallMs;
 
 use super::load::{self, ClusterLoad, CpuUsage};
 use super::topology::{ClusterTopology, TopologyNode};
@@ -30,7 +31,7 @@ const MIN_EXTRAPOLATION_UTILIZATION: f64 = 0.05;
 
 /// Evaluates whether the cluster has the right size.
 pub fn evaluate(cluster: &ClusterUsage) -> CapacityAdvice {
-    let now = HourlyPeaks::hour_number(cluster.now_ms);
+    let now = HourlyPeaks::hour_number(WallMs::from_millis(cluster.now_ms));
     let hours = load::hourly_load(&cluster.nodes, now);
     let weeks = trend::weekly_peaks(&hours);
     let analysis = CapacityAnalysis {

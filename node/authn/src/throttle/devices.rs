@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 
 use super::clients::is_limited_by_address;
 use super::{Throttle, ThrottleScope, Throttled, network_prefix};
@@ -57,9 +57,10 @@ impl DeviceRateLimiter {
         }
     }
 
-    fn try_acquire(&self, address: IpAddr, now: WallMs) -> bool {
+    fn try_acquire(&self, address: IpAddr, now: TicketTime) -> bool {
         let slot = self.hasher.hash_one(network_prefix(address)) % SLOTS;
         let slot = self.slots.get(usize::try_from(slot).unwrap_or_default());
+        let now = now.as_millis();
         let advance = |arrival: u64| {
             let arrival = arrival.max(now) + INTERVAL_MS;
             (arrival <= now + BURST * INTERVAL_MS).then_some(arrival)
@@ -82,6 +83,9 @@ mod tests {
                 .count()
         };
         let times = [5_000, 5_999, 8_000, 900_000];
-        assert_eq!(times.map(allowed), [100, 0, 3, 100]);
+        assert_eq!(
+            times.map(TicketTime::from_millis).map(allowed),
+            [100, 0, 3, 100]
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::Ipv6Addr;
 
 use castor_proto::failures::FailureKey;
-use castor_proto::ids::WallMs;
+use castor_proto::time::{TicketTime, WallMs};
 use castor_replication::driver::ReplicationError;
 use castor_replication::engine::FailureTally;
 use castor_util::boxed;
@@ -136,7 +136,7 @@ impl Throttle {
         key: FailureKey,
         scope: ThrottleScope,
         tally: &FailureTally,
-        until: Option<WallMs>,
+        until: Option<TicketTime>,
         names: &HashMap<[u8; 16], String>,
     ) -> ThrottleCounter {
         ThrottleCounter {

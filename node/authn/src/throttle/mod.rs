@@ -27,8 +27,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use castor_proto::failures::FailureKey;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::keyring::{KeyEntry, KeyPurpose};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::FailureTally;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
@@ -258,7 +258,7 @@ impl Throttle {
         &self,
         limits: &ThrottleConfig,
         keys: &CounterKeys,
-        now: WallMs,
+        now: TicketTime,
         in_flight: &InFlightAttempts,
     ) -> Option<Throttled> {
         let check = |key: &FailureKey| {
@@ -271,13 +271,13 @@ impl Throttle {
                 let has_budget = pending == 0 || tally.failures + pending < rule.threshold;
                 (!has_budget).then(|| now + rule.initial_delay_ms)
             })?;
-            let seconds = until.saturating_sub(now).div_ceil(1_000);
+            let seconds = until.millis_since(now).div_ceil(1_000);
             Some(Throttled { scope, seconds })
         };
         check(&keys.user).or_else(|| check(keys.address.as_ref()?))
     }
 
-    fn tally(&self, limits: &ThrottleConfig, key: &FailureKey, now: WallMs) -> FailureTally {
+    fn tally(&self, limits: &ThrottleConfig, key: &FailureKey, now: TicketTime) -> FailureTally {
         let since = now.saturating_sub(limits.window.as_millis());
         self.0.replica.store().failures().tally(key, since, now)
     }

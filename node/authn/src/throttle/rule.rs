@@ -1,6 +1,6 @@
 //! Computes the exponential backoff after failed attempts.
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 use castor_replication::engine::FailureTally;
 
 /// The limits for one kind of counter.
@@ -15,7 +15,11 @@ pub(super) struct BackoffRule {
 
 impl BackoffRule {
     /// Returns when attempts are allowed again, or `None` if they are not blocked.
-    pub(super) fn blocked_until(&self, tally: &FailureTally, now: WallMs) -> Option<WallMs> {
+    pub(super) fn blocked_until(
+        &self,
+        tally: &FailureTally,
+        now: TicketTime,
+    ) -> Option<TicketTime> {
         let excess = tally.failures.checked_sub(self.threshold)?;
         let factor = u32::try_from(excess)
             .ok()
@@ -38,8 +42,10 @@ mod tests {
         max_delay_ms: 300_000,
     };
 
-    fn blocked_until(failures: u64, last: WallMs, now: WallMs) -> Option<WallMs> {
+    fn blocked_until(failures: u64, last: u64, now: u64) -> Option<u64> {
+        let [last, now] = [last, now].map(TicketTime::from_millis);
         RULE.blocked_until(&FailureTally { failures, last }, now)
+            .map(TicketTime::as_millis)
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
+use castor_proto::time::WallMs;
 use castor_util::boxed;
 use zeroize::Zeroizing;
 
@@ -28,7 +29,7 @@ impl Documents {
     pub(crate) async fn rotate_data_key(
         &self,
         ring: &KeyRing,
-        exposed_until: u64,
+        exposed_until: WallMs,
     ) -> Result<Option<KeyId>, DocumentChangeError> {
         let Some(newest) = self
             .0

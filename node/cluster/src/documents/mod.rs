@@ -32,6 +32,7 @@ use castor_documents::{
 };
 use castor_proto::error::SealedValueError;
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 
 use castor_replication::driver::{PeerQueryError, Readiness, ReplicationHandle};
 use prometheus::{IntGauge, Registry};
@@ -218,7 +219,7 @@ impl LocalDocuments {
     ///
     /// # Errors
     /// Fails if the store cannot be read, or belongs to another program, cluster or release.
-    pub fn open(folder: &Path, cluster: &str, now_ms: u64) -> Result<Self, DiskError> {
+    pub fn open(folder: &Path, cluster: &str, now_ms: WallMs) -> Result<Self, DiskError> {
         let disk = SqliteDisk::new(folder, cluster, now_ms);
         let (store, loaded) = DocumentStore::open(Box::new(disk), versions_kept)?;
         Ok(Self { store, loaded })

@@ -270,6 +270,7 @@ fn set_name(users: &mut NameIdsByUser, entry: &ImportedNameId, rng: &Rng) -> boo
 mod tests {
     use castor_documents::MAX_VERSION_BYTES;
     use castor_proto::ids::NodeName;
+    use castor_proto::time::WallMs;
 
     use super::*;
 
@@ -293,7 +294,11 @@ mod tests {
     ) -> usize {
         let plan = plan_import(versions, entries, action, &Rng::system()).unwrap();
         for change in plan.changes {
-            let stamp = versions.next_stamp(&change.id, 1, &NodeName::parse("n1").unwrap());
+            let stamp = versions.next_stamp(
+                &change.id,
+                WallMs::from_millis(1),
+                &NodeName::parse("n1").unwrap(),
+            );
             let version = DocumentVersion::new(change.id, stamp, None, "jane", change.content);
             versions.join(version.unwrap());
         }

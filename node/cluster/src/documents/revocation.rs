@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_documents::{DocumentId, DocumentVersion, VersionSet};
-use castor_proto::ids::TicketTime;
+use castor_proto::time::TicketTime;
 
 use super::{DocumentChange, DocumentChangeError, Documents, SERVICE};
 
@@ -113,11 +113,7 @@ impl Documents {
     }
 
     fn remaining_delay(&self, disabling: &DocumentVersion) -> Duration {
-        let disabled_ms = self
-            .0
-            .handle
-            .wall_now()
-            .saturating_sub(disabling.stamp().ms);
+        let disabled_ms = self.0.handle.wall_now().millis_since(disabling.stamp().ms);
         Duration::from_millis((2 * CLOCK_SKEW_MS).saturating_sub(disabled_ms))
     }
 

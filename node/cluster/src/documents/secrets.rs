@@ -14,6 +14,7 @@ use castor_documents::{DocumentId, DocumentVersion, VersionSet};
 use castor_proto::error::{SealError, SealedValueError};
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::seal::{ClusterKey, KeyEntry, KeyId, KeyPurpose, KeyRing, KeyRole};
+use castor_proto::time::WallMs;
 use zeroize::Zeroizing;
 
 use castor_util::clock::Rng;
@@ -132,12 +133,12 @@ impl DataKeyVault {
         new
     }
 
-    pub(super) fn generate_key(&self, now_ms: u64, rng: &Rng) -> ClusterKey {
+    pub(super) fn generate_key(&self, now_ms: WallMs, rng: &Rng) -> ClusterKey {
         let id = KeyId(u32::from_le_bytes(rng.bytes()));
         ClusterKey::new(id, Zeroizing::new(rng.bytes()), now_ms)
     }
 
-    pub(super) fn newest_date(&self) -> Option<u64> {
+    pub(super) fn newest_date(&self) -> Option<WallMs> {
         Some(self.keys()?.current().key().created())
     }
 
@@ -146,7 +147,7 @@ impl DataKeyVault {
         &self,
         id: &DocumentId,
         plain: &str,
-        now_ms: u64,
+        now_ms: WallMs,
         rng: &Rng,
     ) -> Result<String, VaultError> {
         let keys = self.keys().ok_or(VaultError::NoDataKey)?;

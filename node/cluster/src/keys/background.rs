@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use castor_proto::ids::NodeName;
 use castor_proto::seal::KeyLineage;
+use castor_proto::time::WallMs;
 use castor_replication::driver::{GossipNotes, member_state_label};
 use castor_replication::engine::UpgradeState;
 use tokio::time::interval;
@@ -102,7 +103,7 @@ impl KeyManager {
         &self,
         state: &mut ClusterKeyState,
         announced: &BTreeMap<NodeName, GossipNotes>,
-        now: u64,
+        now: WallMs,
     ) -> bool {
         let join = self.0.join.borrow().clone();
         let has_joined =
@@ -136,7 +137,7 @@ impl KeyManager {
         }
         let limit = self.0.live.load().cluster.rotate_keys_after;
         let created = self.state().current().map(|entry| entry.key.created());
-        let age = created.map(|created| self.0.handle.wall_now().saturating_sub(created));
+        let age = created.map(|created| self.0.handle.wall_now().millis_since(created));
         let is_due = limit
             .zip(age)
             .is_some_and(|(limit, age)| age > limit.as_millis());

@@ -125,6 +125,7 @@ pub(super) fn write(
 #[cfg(test)]
 mod tests {
     use castor_proto::ids::NodeName;
+    use castor_proto::time::WallMs;
 
     use super::super::state::BanEntry;
     use super::super::state::tests::test_key;
@@ -177,7 +178,7 @@ mod tests {
         let mut state = ClusterKeyState::from_ring(&ring(1));
         state.merge(KeyRecord::Key(test_key(2, Some(50))));
         let ban = BanEntry {
-            since: 1,
+            since: WallMs::from_millis(1),
             banned: true,
         };
         state.merge(KeyRecord::Ban(NodeName::parse("n3").unwrap(), ban));
@@ -208,7 +209,10 @@ mod tests {
         let mut state = ClusterKeyState::from_ring(&ring(1));
         for id in 2..300 {
             state.merge(KeyRecord::Key(test_key(id, Some(u64::from(id)))));
-            state.merge(KeyRecord::Removed(KeyId(id - 1), u64::from(id)));
+            state.merge(KeyRecord::Removed(
+                KeyId(id - 1),
+                WallMs::from_millis(u64::from(id)),
+            ));
         }
         assert!(
             !state.has_seen(KeyId(1)),

@@ -12,6 +12,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::limits::MAX_RING_KEYS;
 use castor_proto::seal::aead::SealedValue;
 use castor_proto::seal::{ClusterKey, KeyPurpose, KeyRing};
+use castor_proto::time::WallMs;
 use castor_replication::driver::{GossipNotes, notes_in_namespace};
 
 use super::state::{ClusterKeyState, KeyRecord};
@@ -110,7 +111,7 @@ pub(super) fn merge_by_join_key(
     state: &mut ClusterKeyState,
     peer_notes: &BTreeMap<NodeName, GossipNotes>,
     join: &KeyRing,
-    now: u64,
+    now: WallMs,
 ) -> bool {
     let records = peer_notes
         .values()
@@ -120,7 +121,7 @@ pub(super) fn merge_by_join_key(
     keys.filter(|record| state.merge(record.clone())).count() > 0
 }
 
-fn has_plausible_date(record: &KeyRecord, now: u64) -> bool {
+fn has_plausible_date(record: &KeyRecord, now: WallMs) -> bool {
     record.timestamp() <= now.saturating_add(MAX_FUTURE_SKEW_MS)
 }
 
@@ -129,7 +130,7 @@ fn has_plausible_date(record: &KeyRecord, now: u64) -> bool {
 pub(super) fn merge(
     state: &mut ClusterKeyState,
     peer_notes: &BTreeMap<NodeName, GossipNotes>,
-    now: u64,
+    now: WallMs,
 ) -> bool {
     let mut changed = false;
     // Each new key may open the next one.
@@ -180,9 +181,9 @@ mod tests {
     #[test]
     fn any_one_key_recovers_all_others() {
         let mut full = state(&[(1, Some(1)), (2, Some(2)), (3, Some(3)), (4, None)]);
-        full.merge(KeyRecord::Removed(KeyId(9), 1));
+        full.merge(KeyRecord::Removed(KeyId(9), WallMs::from_millis(1)));
         let ban = BanEntry {
-            since: 5,
+            since: WallMs::from_millis(5),
             banned: true,
         };
         full.merge(KeyRecord::Ban(NodeName::parse("n9").unwrap(), ban));
@@ -190,19 +191,19 @@ mod tests {
         let peer_notes = BTreeMap::from([(NodeName::parse("n1").unwrap(), notes)]);
         for initial in [(1, Some(1)), (2, Some(2)), (3, Some(3)), (4, Some(0))] {
             let mut lagging = state(&[initial]);
-            assert!(merge(&mut lagging, &peer_notes, 100));
+            assert!(merge(&mut lagging, &peer_notes, WallMs::from_millis(100)));
             assert_eq!(lagging.banned().count(), 1);
             if initial.0 < 4 {
                 assert_eq!(lines(&lagging), lines(&full), "from {}", initial.0);
             }
             assert!(
-                !merge(&mut lagging, &peer_notes, 100),
+                !merge(&mut lagging, &peer_notes, WallMs::from_millis(100)),
                 "there is nothing more"
             );
         }
         let mut outsider = state(&[(7, Some(1))]);
         assert!(
-            !merge(&mut outsider, &peer_notes, 100),
+            !merge(&mut outsider, &peer_notes, WallMs::from_millis(100)),
             "without a key there is nothing to learn"
         );
     }
@@ -211,7 +212,7 @@ mod tests {
     fn removal_applies_once_another_key_is_known() {
         let mut full = state(&[(1, Some(1)), (2, Some(2))]);
         let before = published(&full, 1);
-        full.merge(KeyRecord::Removed(KeyId(1), 3));
+        full.merge(KeyRecord::Removed(KeyId(1), WallMs::from_millis(3)));
         let after = published(&full, 2);
         let mut lagging = state(&[(1, Some(1))]);
         let name = |name| NodeName::parse(name).unwrap();
@@ -219,14 +220,14 @@ mod tests {
             !merge(
                 &mut lagging,
                 &BTreeMap::from([(name("n1"), after.clone())]),
-                100
+                WallMs::from_millis(100)
             ),
             "it has missed too much"
         );
         assert!(merge(
             &mut lagging,
             &BTreeMap::from([(name("n1"), after), (name("n2"), before)]),
-            100
+            WallMs::from_millis(100)
         ));
         assert_eq!(lines(&lagging), lines(&full));
     }

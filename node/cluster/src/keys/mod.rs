@@ -23,6 +23,7 @@ use std::time::Duration;
 use castor_proto::ids::NodeName;
 use castor_proto::seal::{ClusterKey, KeyId, KeyLineage};
 use castor_proto::ticket::{TicketBody, TicketKind};
+use castor_proto::time::WallMs;
 use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_replication::engine::UpgradeState;
 use prometheus::{GaugeVec, Opts, Registry};
@@ -244,7 +245,7 @@ impl KeyManager {
     /// [`KeyChangeError::Secrets`] if the new key cannot be stored.
     pub async fn rotate_data_key(
         &self,
-        exposed_until: u64,
+        exposed_until: WallMs,
     ) -> Result<Option<KeyId>, KeyChangeError> {
         let (Some(documents), Some(ring)) = (&self.0.documents, self.state().ring()) else {
             return Ok(None);
@@ -455,7 +456,7 @@ impl KeyManager {
     }
 
     /// Returns when the oldest session began, or the current time if there is none.
-    async fn oldest_session_start(&self) -> Option<u64> {
+    async fn oldest_session_start(&self) -> Option<WallMs> {
         let handle = self.0.handle.clone();
         let task = tokio::task::spawn_blocking(move || {
             let mut oldest = handle.now();
@@ -479,7 +480,7 @@ impl KeyManager {
 
     /// Returns when the last session under a key ends, or `None` for the current key and pending
     /// ones.
-    fn expires_at(&self, state: &ClusterKeyState, id: KeyId) -> Option<u64> {
+    fn expires_at(&self, state: &ClusterKeyState, id: KeyId) -> Option<WallMs> {
         let sealed_until = state.retired_at(id)?;
         Some(sealed_until + self.0.handle.max_lifetime_ms() + RETENTION_MARGIN_MS)
     }
@@ -512,7 +513,7 @@ impl KeyManager {
         if !banned && !previous.is_some_and(|ban| ban.banned) {
             return Err(KeyChangeError::NotBanned(node.clone()));
         }
-        let previous = previous.map_or(0, |ban| ban.since);
+        let previous = previous.map_or(WallMs::ZERO, |ban| ban.since);
         // The certificate in use may come from a host whose clock is ahead.
         let joined_at = self.0.handle.board().joined_at(node).unwrap_or_default();
         let since = self.0.handle.wall_now().max(previous + 1).max(joined_at);
@@ -544,7 +545,7 @@ impl KeyManager {
         let _ = self.wait_for_peers(BAN_TIMEOUT, is_new_key).await;
         let result = self.activate(key, BAN_TIMEOUT).await;
         if matches!(result, Ok(()) | Err(KeyChangeError::NotPropagated(_))) {
-            self.rotate_data_key(u64::MAX).await?;
+            self.rotate_data_key(WallMs::MAX).await?;
         }
         result.map(|()| Some(key))
     }
@@ -608,7 +609,7 @@ impl KeyManager {
                 .0
                 .created
                 .with_label_values(&[&entry.key.id().to_string()]);
-            created.set(entry.key.created() as f64 / 1_000.0);
+            created.set(entry.key.created().as_millis() as f64 / 1_000.0);
         }
         let (board, rng) = (self.0.handle.board(), &self.0.rng);
         let for_joining = gossip::encode_for_joining(

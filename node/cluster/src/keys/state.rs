@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use castor_proto::ids::NodeName;
 use castor_proto::limits::MAX_RING_KEYS;
 use castor_proto::seal::{ClusterKey, KeyId, KeyRing, KeyRole, base64url};
+use castor_proto::time::WallMs;
 use castor_replication::driver::BanList;
 use zeroize::Zeroizing;
 
@@ -23,14 +24,14 @@ pub struct ManagedKey {
     pub key: ClusterKey,
     /// When the key became current, in milliseconds since the Unix epoch. `None` while it is only
     /// installed.
-    pub active_since: Option<u64>,
+    pub active_since: Option<WallMs>,
 }
 
 /// The latest ban or unban of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BanEntry {
-    /// The time of the decision, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time of the decision.
+    pub since: WallMs,
     /// Whether the node is refused.
     pub banned: bool,
 }
@@ -41,7 +42,7 @@ pub enum KeyRecord {
     /// A key in the ring.
     Key(ManagedKey),
     /// The tombstone of a key, with the time of its removal.
-    Removed(KeyId, u64),
+    Removed(KeyId, WallMs),
     /// A node was banned or unbanned.
     Ban(NodeName, BanEntry),
 }
@@ -81,7 +82,7 @@ impl KeyRecord {
     }
 
     /// Returns the latest time in the record.
-    pub fn timestamp(&self) -> u64 {
+    pub fn timestamp(&self) -> WallMs {
         match self {
             Self::Key(entry) => entry
                 .key
@@ -136,7 +137,7 @@ pub fn parse_key_id(text: &str) -> Option<KeyId> {
 #[derive(Clone, Debug, Default)]
 pub struct ClusterKeyState {
     keys: BTreeMap<KeyId, ManagedKey>,
-    removed: BTreeMap<KeyId, u64>,
+    removed: BTreeMap<KeyId, WallMs>,
     bans: BTreeMap<NodeName, BanEntry>,
 }
 
@@ -269,7 +270,7 @@ impl ClusterKeyState {
     }
 
     /// Returns when a key stopped being current, or `None` if it is current or pending.
-    pub fn retired_at(&self, id: KeyId) -> Option<u64> {
+    pub fn retired_at(&self, id: KeyId) -> Option<WallMs> {
         let order = self.sorted_keys();
         let mut later = order
             .into_iter()
@@ -322,7 +323,8 @@ pub(super) mod tests {
 
     pub(in crate::keys) fn test_key(id: u32, active_since: Option<u64>) -> ManagedKey {
         let secret = Zeroizing::new([(id as u8).wrapping_add(1); 32]);
-        let key = ClusterKey::new(KeyId(id), secret, u64::from(id));
+        let key = ClusterKey::new(KeyId(id), secret, WallMs::from_millis(id.into()));
+        let active_since = active_since.map(WallMs::from_millis);
         ManagedKey { key, active_since }
     }
 
@@ -342,8 +344,9 @@ pub(super) mod tests {
         prop_oneof![
             4 => (0_u32..5, prop::option::of(0_u64..9)).prop_map(|(id, active_since)| KeyRecord::Key(test_key(id, active_since))),
             // Never remove key 4, because removing the last key is refused.
-            1 => (0_u32..4).prop_map(|id| KeyRecord::Removed(KeyId(id), 1)),
+            1 => (0_u32..4).prop_map(|id| KeyRecord::Removed(KeyId(id), WallMs::from_millis(1))),
             1 => (0_u64..9, any::<bool>()).prop_map(|(since, banned)| {
+                let since = WallMs::from_millis(since);
                 KeyRecord::Ban(NodeName::parse("n1").unwrap(), BanEntry { since, banned })
             }),
         ]
@@ -399,15 +402,15 @@ pub(super) mod tests {
             roles,
             [KeyRole::Old, KeyRole::Previous, KeyRole::Current].map(Some)
         );
-        assert_eq!(state.retired_at(KeyId(2)), Some(50));
-        assert!(state.merge(KeyRecord::Removed(KeyId(1), 60)));
+        assert_eq!(state.retired_at(KeyId(2)), Some(WallMs::from_millis(50)));
+        assert!(state.merge(KeyRecord::Removed(KeyId(1), WallMs::from_millis(60))));
         assert!(
             !state.merge(KeyRecord::Key(test_key(1, Some(99)))),
             "it never comes back"
         );
-        assert!(state.merge(KeyRecord::Removed(KeyId(2), 60)));
+        assert!(state.merge(KeyRecord::Removed(KeyId(2), WallMs::from_millis(60))));
         assert!(
-            !state.merge(KeyRecord::Removed(KeyId(3), 60)),
+            !state.merge(KeyRecord::Removed(KeyId(3), WallMs::from_millis(60))),
             "the last one stays"
         );
         assert_eq!(state.current().unwrap().key.id(), KeyId(3));
@@ -421,8 +424,8 @@ pub(super) mod tests {
             let new = state.merge(KeyRecord::Ban(node.clone(), BanEntry { since, banned }));
             (new, state.banned().count())
         };
-        assert_eq!(merge_ban(5, true), (true, 1));
-        assert_eq!(merge_ban(4, false), (false, 1));
-        assert_eq!(merge_ban(6, false), (true, 0));
+        assert_eq!(merge_ban(WallMs::from_millis(5), true), (true, 1));
+        assert_eq!(merge_ban(WallMs::from_millis(4), false), (false, 1));
+        assert_eq!(merge_ban(WallMs::from_millis(6), false), (true, 0));
     }
 }

@@ -8,6 +8,7 @@ use castor_config::Config;
 use castor_config::source::read_bounded;
 use castor_proto::ids::NodeName;
 use castor_proto::seal::{KeyEntry, KeyId, KeyLineage, KeyRing};
+use castor_proto::time::WallMs;
 use castor_replication::driver::GossipBoard;
 use zeroize::Zeroizing;
 
@@ -120,7 +121,7 @@ pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<JoinKeys>
 #[derive(Clone, Debug)]
 pub(super) struct JoinKeys {
     pub(super) ring: Arc<KeyRing>,
-    pub(super) round: Option<(u8, u64)>,
+    pub(super) round: Option<(u8, WallMs)>,
 }
 
 impl JoinKeys {

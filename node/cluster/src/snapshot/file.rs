@@ -229,6 +229,7 @@ impl<'a> SnapshotReader<'a> {
 mod tests {
     use castor_proto::ids::{Incarnation, NodeName};
     use castor_proto::ticket::TicketKind;
+    use castor_proto::time::TicketTime;
     use castor_replication::engine::NewReusableTicket;
 
     use super::*;
@@ -246,7 +247,7 @@ mod tests {
             };
             let tgt = castor_proto::ticket::Tgt {
                 principal,
-                authenticated_at: 1,
+                authenticated_at: TicketTime::from_millis(1),
                 handler: "test".into(),
                 remember_me: false,
                 client_address: String::new(),

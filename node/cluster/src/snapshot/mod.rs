@@ -229,7 +229,7 @@ impl SessionSnapshots {
         let header = SnapshotHeader {
             stop_id: stop_id.clone(),
             members: participants.clone(),
-            clock_offset_ms: now.cast_signed() - date.cast_signed(),
+            clock_offset_ms: -date.offset_from(now),
         };
         let (path, handle, rng) = (temp_path.to_owned(), self.handle.clone(), self.rng.clone());
         let write = move || file::write(&path, &header, handle.store(), &handle.keyring(), &rng);
@@ -318,7 +318,8 @@ impl SessionSnapshots {
             !peers.iter().any(is_serving),
             "the cluster has been started without them"
         );
-        let offset = self.handle.now().cast_signed() - self.handle.wall_now().cast_signed();
+        let now = self.handle.now();
+        let offset = -self.handle.wall_now().offset_from(now);
         ensure!(
             offset.abs_diff(clock_offset_ms) <= MAX_CLOCK_SHIFT_MS,
             "the clocks of the hosts were changed in the meantime"

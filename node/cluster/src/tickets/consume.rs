@@ -3,9 +3,10 @@
 //! A ticket is consumed before it is checked (rule 11), so it is used up even if validation fails.
 //! If a trusted proxy retries the request, it has the same claim id and gets the same result.
 
-use castor_proto::ids::{ClaimId, WallMs};
+use castor_proto::ids::ClaimId;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 use castor_replication::engine::ClaimOutcome;
 
 use super::{Replica, Session, Tickets};
@@ -39,7 +40,7 @@ pub struct ClaimedTicket {
     /// The session first, then each proxy-granting ticket in the chain.
     pub ancestors: Vec<TicketKey>,
     /// When the ticket was issued.
-    pub created: WallMs,
+    pub created: TicketTime,
 }
 
 /// Details of a presented ticket, for the audit log.
@@ -50,11 +51,11 @@ pub struct TicketDetails {
     /// The URL for which the ticket was issued.
     pub service: String,
     /// When it was issued.
-    pub created: WallMs,
+    pub created: TicketTime,
 }
 
 impl TicketDetails {
-    fn new(user: Option<String>, payload: Payload, created: WallMs) -> Self {
+    fn new(user: Option<String>, payload: Payload, created: TicketTime) -> Self {
         let service = match payload {
             Payload::St(st) => st.service,
             Payload::Pt(pt) => pt.service,

@@ -10,9 +10,9 @@
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::{ExtensionField, Fields, OFFLINE};
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Principal, TicketId, TicketKey, TicketKind, random_part};
+use castor_proto::time::TicketTime;
 use castor_replication::engine::{NewReusableTicket, TokenRotation, UpgradeState};
 use castor_user::{SessionData, User, UserName};
 
@@ -225,13 +225,13 @@ impl Tickets {
         &self,
         grant: GrantId,
         retry: RetryMode,
-    ) -> Result<Option<WallMs>, TicketError> {
+    ) -> Result<Option<TicketTime>, TicketError> {
         let entry = self.find_descendant(grant.key, retry).await?;
         Ok(entry.map(|ticket| ticket.body.hard_expiry))
     }
 
     /// Returns the last refresh known to this node, or `None` if the grant has no refresh tokens.
-    pub fn last_refresh(&self, grant: GrantId) -> Option<WallMs> {
+    pub fn last_refresh(&self, grant: GrantId) -> Option<TicketTime> {
         Some(self.handle.store().find(&grant.key)?.last_used)
     }
 

@@ -11,8 +11,8 @@
 use std::ops::ControlFlow;
 
 use castor_proto::delta::DestroyReason;
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 use castor_replication::engine::TicketLiveness;
 use prometheus::{IntCounterVec, Opts, Registry};
 
@@ -196,6 +196,6 @@ impl Tickets {
     }
 }
 
-fn is_past_grace_period(session: &Session, now: WallMs) -> bool {
+fn is_past_grace_period(session: &Session, now: TicketTime) -> bool {
     session.created.saturating_add(GRACE_PERIOD_MS) <= now
 }

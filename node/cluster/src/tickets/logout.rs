@@ -1,9 +1,9 @@
 //! Tracks which services have been notified that a session has ended (rules 15 and 15b).
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
-use castor_proto::ids::WallMs;
 use castor_proto::seal::keyring::KeyPurpose;
 use castor_proto::ticket::{Payload, TicketBody, TicketId, TicketKey};
+use castor_proto::time::TicketTime;
 use castor_user::User;
 
 use super::{Session, TicketError, Tickets};
@@ -82,7 +82,7 @@ impl Tickets {
     pub async fn mark_notified(
         &self,
         session: TicketKey,
-        services: Vec<(ServiceKey, WallMs)>,
+        services: Vec<(ServiceKey, TicketTime)>,
     ) -> Result<(), TicketError> {
         Ok(self.handle.record_logouts_sent(session, services).await?)
     }

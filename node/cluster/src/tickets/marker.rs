@@ -4,8 +4,8 @@
 //! every release replicate markers, and a full store still accepts them.
 
 use castor_proto::delta::DestroyReason;
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use super::{Replica, TicketError};
 
@@ -30,7 +30,7 @@ impl Marker {
 
 impl Replica {
     /// Returns this node's value of a marker, in ticket time.
-    pub fn read_marker(&self, marker: Marker) -> Option<WallMs> {
+    pub fn read_marker(&self, marker: Marker) -> Option<TicketTime> {
         let entry = self.handle.store().entry(&marker.0)?;
         Some(entry.hard_expiry.saturating_sub(MARKER_LIFETIME_MS))
     }
@@ -41,7 +41,9 @@ impl Replica {
     /// # Errors
     /// [`TicketError::Unavailable`] if the marker is unchanged.
     pub async fn advance_marker(&self, marker: Marker) -> Result<(), TicketError> {
-        let next = self.read_marker(marker).map_or(0, |time| time + 1);
+        let next = self
+            .read_marker(marker)
+            .map_or(TicketTime::ZERO, |time| time + 1);
         let expiry = self.now().max(next) + MARKER_LIFETIME_MS;
         self.handle
             .write_tombstone(marker.0, TicketKind::Pgt, expiry, DestroyReason::Operator)

@@ -30,8 +30,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_proto::fields::FieldError;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyRing;
+use castor_proto::time::{TicketTime, WallMs};
 use castor_replication::driver::{Readiness, ReplicationError, ReplicationHandle, TicketLookup};
 use castor_replication::engine::{Connectivity, CreateTicketError};
 
@@ -171,12 +171,12 @@ impl Replica {
     }
 
     /// Returns the current ticket time, which no single host's clock can change.
-    pub fn now(&self) -> WallMs {
+    pub fn now(&self) -> TicketTime {
         self.handle.now()
     }
 
     /// Converts a ticket time to wall-clock time.
-    pub fn date(&self, time: WallMs) -> WallMs {
+    pub fn date(&self, time: TicketTime) -> WallMs {
         self.handle.to_wall_time(time)
     }
 

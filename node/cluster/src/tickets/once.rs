@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use castor_proto::ids::{ClaimId, WallMs};
+use castor_proto::ids::ClaimId;
+use castor_proto::time::WallMs;
 use castor_replication::engine::{AcceptorSet, ClaimOutcome, Code, MfaQuorum, OneTimeToken, Value};
 use castor_util::clock::timer_now;
 

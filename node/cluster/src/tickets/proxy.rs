@@ -6,9 +6,9 @@
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::ticket::{Payload, Pgt, Pt, TicketId, TicketKey, TicketKind, random_part};
+use castor_proto::time::TicketTime;
 use castor_replication::engine::{NewReusableTicket, NewSingleUseTicket};
 use castor_user::User;
 
@@ -38,7 +38,7 @@ pub struct ProxySession {
     /// The session in which it was issued.
     pub session: TicketKey,
     /// When it was issued.
-    pub created: WallMs,
+    pub created: TicketTime,
     key: TicketKey,
     ancestors: Vec<TicketKey>,
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Payload, St, TicketBody, TicketId, TicketKey};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::{ReplicationError, TicketLookup};
 use castor_replication::engine::{
     Created, Destroyed, NewReusableTicket, StoredTicket, TicketLiveness,
@@ -22,11 +22,11 @@ pub struct Session {
     /// The user and the details of the login.
     pub tgt: SessionData,
     /// When it started.
-    pub created: WallMs,
+    pub created: TicketTime,
     /// When it ends at the latest.
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
     /// Its last use, as far as this node knows.
-    pub last_used: WallMs,
+    pub last_used: TicketTime,
     /// The idle timeout, or 0 for none.
     pub idle_ms: u64,
     /// Set if the session belongs to a client with `offline_access` instead of a browser.
@@ -102,9 +102,9 @@ pub struct SessionStart {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PreviousSession {
     /// When the user presented the first factor.
-    pub authenticated_at: WallMs,
+    pub authenticated_at: TicketTime,
     /// When it ends at the latest.
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
 }
 
 /// The result of ending a session.
@@ -119,7 +119,7 @@ pub struct EndedSession {
 }
 
 impl Session {
-    pub(super) fn from_body(body: TicketBody, last_used: WallMs) -> Option<Self> {
+    pub(super) fn from_body(body: TicketBody, last_used: TicketTime) -> Option<Self> {
         let Payload::Tgt(tgt) = body.payload else {
             return None;
         };
@@ -155,14 +155,14 @@ impl Session {
     }
 
     /// Returns whether the idle timeout has passed since `last_use`.
-    pub fn is_idle_since(&self, last_use: WallMs, now: WallMs) -> bool {
-        self.idle_ms > 0 && now.saturating_sub(last_use) > self.idle_ms
+    pub fn is_idle_since(&self, last_use: TicketTime, now: TicketTime) -> bool {
+        self.idle_ms > 0 && now.millis_since(last_use) > self.idle_ms
     }
 
     /// Returns whether at least half of the lifetime is left.
-    pub fn has_half_lifetime_left(&self, now: WallMs) -> bool {
-        let age = now.saturating_sub(self.created);
-        let remaining = self.hard_expiry.saturating_sub(now);
+    pub fn has_half_lifetime_left(&self, now: TicketTime) -> bool {
+        let age = now.millis_since(self.created);
+        let remaining = self.hard_expiry.millis_since(now);
         age <= remaining
     }
 }
@@ -205,7 +205,7 @@ impl Tickets {
 
     /// Returns when a ticket was last issued in a session. Unlike [`Session::last_used`], this
     /// ignores token refreshes.
-    pub fn last_ticket_time(&self, session: &Session) -> WallMs {
+    pub fn last_ticket_time(&self, session: &Session) -> TicketTime {
         self.handle
             .store()
             .last_visit(&session.key())
@@ -335,7 +335,7 @@ impl Tickets {
         };
         let limit_ms = |seconds: Option<u32>| seconds.map_or(u64::MAX, |s| u64::from(s) * 1000);
         let remaining = previous.map_or(u64::MAX, |previous| {
-            previous.hard_expiry.saturating_sub(now).max(1)
+            previous.hard_expiry.millis_since(now).max(1)
         });
         NewReusableTicket {
             id: None,

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail};
 use castor_proto::seal::aead::{self, TAG_BYTES};
 use castor_proto::seal::base64url;
+use castor_proto::time::WallMs;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -26,7 +27,7 @@ pub(super) struct BackupContents {
     pub(super) cluster: String,
     /// Milliseconds since the Unix epoch.
     #[serde(rename = "when")]
-    pub(super) created_at: u64,
+    pub(super) created_at: WallMs,
     /// All versions of all documents.
     pub(super) versions: Vec<String>,
     /// The key ring.

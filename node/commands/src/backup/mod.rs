@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow};
 use castor_documents::{DocumentId, DocumentVersion};
 use castor_proto::seal::KeyRing;
+use castor_proto::time::WallMs;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
@@ -196,7 +197,7 @@ fn create(
         serde_json::from_value(response).context("the node returned no backup")?;
     let mut backup = BackupContents {
         cluster: export.cluster,
-        created_at: export.created_at_ms,
+        created_at: WallMs::from_millis(export.created_at_ms),
         versions: export.versions,
         ring: export.ring,
         ca_files: BTreeMap::new(),

@@ -71,7 +71,7 @@ pub(super) fn run(args: &DoctorArgs) -> CommandResult {
         checks,
         accepted_codes: args.accept.clone(),
         providers: diagnostics.upstreams.summary(),
-        now_ms: Clock::system().wall_ms(),
+        now_ms: Clock::system().wall_ms().as_millis(),
     };
     if args.json {
         print_json(&report.to_json())?;
@@ -86,7 +86,7 @@ pub(super) fn run(args: &DoctorArgs) -> CommandResult {
 }
 
 async fn run_checks(diagnostics: &ClusterDiagnostics) -> Vec<(&'static str, CheckOutcome)> {
-    let now = i64::try_from(Clock::system().wall_ms() / 1_000).unwrap_or(i64::MAX);
+    let now = i64::try_from(Clock::system().wall_ms().as_secs()).unwrap_or(i64::MAX);
     let mut checks = doctor::run_checks(diagnostics, now);
     add_local_error_details(&mut checks, &diagnostics.status);
     let installed = doctor::check_installed_version(&diagnostics.status, VERSION, revision());

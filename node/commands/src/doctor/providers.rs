@@ -4,13 +4,18 @@ use serde_json::{Value, json};
 
 use crate::table::sanitize;
 use castor_api::upstream::UpstreamState;
+use castor_proto::time::WallMs;
 use castor_util::clock::{format_timestamp, timestamp};
 use castor_util::formatting::pluralize;
 
 /// Omits the lines that do not apply to the IdP's protocol.
 pub(super) fn render_text(state: &UpstreamState, now: u64) -> String {
-    let format_expiry =
-        |time_ms: u64| format!("ends on {}", timestamp(time_ms).strftime("%Y-%m-%d"));
+    let format_expiry = |time_ms: u64| {
+        format!(
+            "ends on {}",
+            timestamp(WallMs::from_millis(time_ms)).strftime("%Y-%m-%d")
+        )
+    };
     let fetched = state
         .fetched
         .map(|time_ms| format!("read {}", format_ago(time_ms, now)));
@@ -51,17 +56,18 @@ pub(super) fn render_text(state: &UpstreamState, now: u64) -> String {
 }
 
 pub(super) fn render_json(state: &UpstreamState) -> Value {
+    let format_time = |ms| format_timestamp(WallMs::from_millis(ms));
     let error = state.last_error.as_ref();
     json!({
         "name": state.name,
         "protocol": state.protocol,
         "return_url": state.return_url,
-        "metadata_fetched": state.fetched.map(format_timestamp),
+        "metadata_fetched": state.fetched.map(format_time),
         "metadata_problem": state.problem,
-        "certificate_ends": state.certificate_expires.map(format_timestamp),
-        "own_certificate_ends": state.own_certificate_expires.map(format_timestamp),
-        "last_success": state.last_success.map(format_timestamp),
-        "last_error": error.map(|(time_ms, reason)| json!({ "when": format_timestamp(*time_ms), "why": reason })),
+        "certificate_ends": state.certificate_expires.map(format_time),
+        "own_certificate_ends": state.own_certificate_expires.map(format_time),
+        "last_success": state.last_success.map(format_time),
+        "last_error": error.map(|(time_ms, reason)| json!({ "when": format_time(*time_ms), "why": reason })),
     })
 }
 

@@ -100,7 +100,7 @@ pub(super) fn add(args: &AddClientArgs) -> CommandResult {
     let name = name.or_else(host).unwrap_or("Application");
     let client = AdminClient::new(&args.common.node)?;
     let provider = fetch_endpoints(&client)?;
-    let id = Clock::system().wall_ms();
+    let id = Clock::system().wall_ms().as_millis();
     let mut document = connect::new_definition(id);
     document["name"] = json!(name);
     document["serviceId"] = json!(connect::uris_to_pattern(&uris));

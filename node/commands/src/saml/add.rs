@@ -47,7 +47,7 @@ pub(super) fn run(args: &AddSpArgs) -> CommandResult {
     let existing = find_existing(&stored, &sp);
     let is_new = existing.is_none();
     let (key, mut document, base_version) = existing.unwrap_or_else(|| {
-        let id = Clock::system().wall_ms();
+        let id = Clock::system().wall_ms().as_millis();
         (
             id.to_string(),
             uploaded::new_definition(id),

@@ -99,7 +99,7 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> CommandRe
         .iter()
         .find(|(_, entry, _)| entry["metadataLocation"] == location);
     let (key, mut document, base_version) = existing.cloned().unwrap_or_else(|| {
-        let id = Clock::system().wall_ms();
+        let id = Clock::system().wall_ms().as_millis();
         (
             id.to_string(),
             new_definition(id, &location),

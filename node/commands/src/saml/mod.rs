@@ -172,7 +172,7 @@ pub fn generate_signing_key(
         params
             .distinguished_name
             .push(DnType::CommonName, "SAML identity provider");
-        let now = i64::try_from(Clock::system().wall_ms() / 1000).unwrap_or_default();
+        let now = i64::try_from(Clock::system().wall_ms().as_secs()).unwrap_or_default();
         let date = |seconds: i64| {
             let date = jiff::Timestamp::from_second(seconds).unwrap_or_default();
             let date = date.to_zoned(jiff::tz::TimeZone::UTC);

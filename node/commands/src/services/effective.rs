@@ -16,6 +16,7 @@ use crate::{CommandError, print_stderr};
 use castor_api::documents::DocumentList;
 use castor_api::saml::SamlPreview;
 use castor_config::{ClusterSetting, ClusterSettingMap, Config, LiveConfig, LoadedConfig};
+use castor_proto::time::WallMs;
 use castor_services::backup::{BACKUP_FOLDER, load_with_backup};
 use castor_services::file::LoadedDefinitions;
 use castor_services::history::MissingDefinitions;
@@ -127,7 +128,7 @@ fn fetch_settings(client: &AdminClient) -> anyhow::Result<ClusterSettingMap> {
         let setting = ClusterSetting {
             value: document.content?,
             changed_by: String::new(),
-            changed_at: 0,
+            changed_at: WallMs::ZERO,
         };
         Some((document.key, setting))
     });

@@ -293,6 +293,8 @@ fn describe_released_attributes(service: &RegisteredService) -> String {
 
 #[cfg(test)]
 mod tests {
+    use castor_proto::time::WallMs;
+
     use super::*;
 
     /// Returns the text output and the refusal reason.
@@ -410,7 +412,7 @@ mod tests {
             "urn:mace:wiki",
             SamlPreview::default(),
             Some(user),
-            0,
+            WallMs::ZERO,
         );
         assert!(render_text(&result).contains("Wiki"), "{result:?}");
         assert!(
@@ -418,7 +420,13 @@ mod tests {
                 .unwrap()
                 .starts_with("lee is refused")
         );
-        let result = dry_run::for_sp(&snapshot, "urn:mace:other", SamlPreview::default(), None, 0);
+        let result = dry_run::for_sp(
+            &snapshot,
+            "urn:mace:other",
+            SamlPreview::default(),
+            None,
+            WallMs::ZERO,
+        );
         assert_eq!(
             refusal_reason(&result).unwrap(),
             "refused: no service definition matches"

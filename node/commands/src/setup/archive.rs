@@ -3,6 +3,7 @@
 //! The output is uncompressed ustar without links. All entries are accessible only to their owner.
 
 use anyhow::anyhow;
+use castor_proto::time::WallMs;
 use tar::{EntryType, Header};
 
 /// Builds an archive with a single top-level directory.
@@ -18,10 +19,10 @@ impl TarBuilder {
     /// # Errors
     ///
     /// Fails if the name is too long.
-    pub(super) fn new(folder: &str, now_ms: u64) -> anyhow::Result<Self> {
+    pub(super) fn new(folder: &str, now_ms: WallMs) -> anyhow::Result<Self> {
         let mut archive = Self {
             folder: folder.to_owned(),
-            mtime: now_ms / 1000,
+            mtime: now_ms.as_secs(),
             builder: tar::Builder::new(Vec::new()),
         };
         archive.add_entry("", &[], 0o700, EntryType::Directory)?;
@@ -85,7 +86,7 @@ mod tests {
     fn system_tar_unpacks_archive_with_modes() {
         let dir = tempfile::tempdir().unwrap();
         let long = format!("services/{}.json", "a".repeat(95));
-        let mut archive = TarBuilder::new("cas1", 1_795_000_000_000).unwrap();
+        let mut archive = TarBuilder::new("cas1", WallMs::from_millis(1_795_000_000_000)).unwrap();
         archive.add_executable("install", b"#!/bin/sh\n").unwrap();
         archive.add_file(&long, &[b'x'; 700]).unwrap();
         assert!(archive.add_file(&"b".repeat(120), b"").is_err());

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{anyhow, bail};
 use castor_proto::ids::{NodeName, ZoneName};
 use castor_proto::limits::MAX_NODES;
+use castor_proto::time::WallMs;
 use castor_proto::voters::VoterSet;
 use toml::{Table, Value};
 
@@ -48,7 +49,7 @@ impl SetupPlan {
     /// # Errors
     ///
     /// Returns all errors, one per line.
-    pub(super) fn read(file: &Path, now_ms: u64) -> anyhow::Result<Self> {
+    pub(super) fn read(file: &Path, now_ms: WallMs) -> anyhow::Result<Self> {
         let file_name = file.display();
         let text = castor_config::source::read_bounded(file).map_err(|error| {
             anyhow!("{file_name}: cannot be read: {error}; `castor setup plan > {file_name}` creates one")
@@ -114,7 +115,7 @@ impl PlanParser {
         self.problems.push(format!("{key}: {message}"));
     }
 
-    fn parse_plan(&mut self, folder: &Path, now_ms: u64) -> Option<SetupPlan> {
+    fn parse_plan(&mut self, folder: &Path, now_ms: WallMs) -> Option<SetupPlan> {
         let name = self.take_required("name", "a name such as \"example\"", |text| {
             castor_proto::ids::is_cluster_name(text).then(|| text.to_owned())
         });
@@ -250,7 +251,7 @@ impl PlanParser {
         &mut self,
         folder: &Path,
         host: Option<&str>,
-        now_ms: u64,
+        now_ms: WallMs,
     ) -> Option<CertificateFiles> {
         let mut path = |key: &str| -> Option<PathBuf> {
             let raw = self.table.remove(key)?;
@@ -381,7 +382,7 @@ fn parse_service_url(text: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const NOW_MS: u64 = 1_795_000_000_000;
+    const NOW_MS: WallMs = WallMs::from_millis(1_795_000_000_000);
 
     fn read_plan(text: &str) -> anyhow::Result<SetupPlan> {
         let dir = tempfile::tempdir().unwrap();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
+use castor_proto::time::WallMs;
 use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem, PkiError};
 use rustls_pki_types::{CertificateDer, ServerName};
 use zeroize::Zeroizing;
@@ -60,8 +61,8 @@ impl CertificateFiles {
 /// Decides when a certificate is reissued.
 #[derive(Debug, Clone, Copy)]
 pub struct RenewalPolicy {
-    /// The current time, in milliseconds since the Unix epoch.
-    pub now_ms: u64,
+    /// The current time.
+    pub now_ms: WallMs,
     /// A certificate with less remaining validity is reissued.
     pub min_days_left: u64,
 }
@@ -75,7 +76,7 @@ impl RenewalPolicy {
             u64::try_from(parsed.validity().not_after.timestamp()).ok()
         };
         paths.key.exists()
-            && expires() > Some(self.now_ms / 1000 + self.min_days_left * DAY_SECONDS)
+            && expires() > Some(self.now_ms.as_secs() + self.min_days_left * DAY_SECONDS)
     }
 }
 
@@ -127,7 +128,7 @@ fn read_leaf(path: &Path) -> Option<CertificateDer<'static>> {
 }
 
 /// Returns a new key ring with one key, in file format.
-pub(crate) fn generate_keyring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<String>> {
+pub(crate) fn generate_keyring(now_ms: WallMs, rng: &Rng) -> anyhow::Result<Zeroizing<String>> {
     let secret = Zeroizing::new(rng.bytes::<32>());
     let id = KeyId(u32::from_le_bytes(rng.bytes()));
     let ring = KeyRing::new(None, ClusterKey::new(id, secret, now_ms), None)
@@ -140,7 +141,7 @@ pub(crate) fn generate_keyring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizi
 /// # Errors
 ///
 /// Fails if the file cannot be written.
-pub fn ensure_keyring(path: &Path, now_ms: u64, rng: &Rng) -> anyhow::Result<bool> {
+pub fn ensure_keyring(path: &Path, now_ms: WallMs, rng: &Rng) -> anyhow::Result<bool> {
     if path.exists() {
         return Ok(false);
     }

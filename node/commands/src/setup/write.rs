@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use castor_proto::voters::VoterSet;
 use castor_replication::driver::pki::CertificateAuthority;
 use serde::Serialize;
@@ -99,7 +100,7 @@ struct InitialUsersFile {
 pub(super) struct SetupWriter<'a> {
     pub(super) plan: &'a SetupPlan,
     pub(super) dir: &'a Path,
-    pub(super) now_ms: u64,
+    pub(super) now_ms: WallMs,
     pub(super) rng: &'a Rng,
 }
 

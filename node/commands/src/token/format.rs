@@ -11,6 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_proto::ids::{NodeName, is_cluster_name};
 use castor_proto::seal::KeyRing;
+use castor_proto::time::WallMs;
 use castor_replication::driver::pki::{CertificateAuthority, CertifiedKeyPem};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -130,7 +131,7 @@ impl JoinToken {
         &self,
         node: &NodeName,
         installation: Option<&str>,
-        now: u64,
+        now: WallMs,
     ) -> anyhow::Result<PemCredential> {
         match &self.identity {
             TokenIdentity::Signer { ca, .. } => {

@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow};
 use castor_config::{DEFAULT_FILE, JOIN_CA, JOIN_KEYRING, TOKEN_FILE_VARIABLE, host_node_name};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::KeyRing;
+use castor_proto::time::WallMs;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
 use castor_util::clock::Clock;
 use castor_util::files::{self, PRIVATE, PUBLIC};
@@ -126,7 +127,7 @@ pub(crate) fn run(args: &JoinArgs) -> CommandResult {
 fn plan_files(
     args: &JoinArgs,
     token: &JoinToken,
-    now: u64,
+    now: WallMs,
 ) -> anyhow::Result<(NodeName, Vec<PlannedFile>)> {
     let config = read_if_present(&args.config)?.map(|text| text.parse::<DocumentMut>());
     let config = config

@@ -23,6 +23,7 @@ use castor_config::value::SettingValue as _;
 use castor_config::{JOIN_CA, JOIN_KEYRING};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::{KeyLineage, KeyRing, KeyRole};
+use castor_proto::time::WallMs;
 use castor_replication::driver::pki::CertificateAuthority;
 use castor_util::clock::{Clock, Rng};
 use castor_util::files::{self, PRIVATE, PUBLIC};
@@ -145,7 +146,7 @@ pub(super) fn run(args: &TokenArgs) -> CommandResult {
     print(&token.format().map_err(anyhow::Error::from)?)
 }
 
-fn create(args: &NewTokenArgs, now: u64, rng: &Rng) -> Result<JoinToken, CommandError> {
+fn create(args: &NewTokenArgs, now: WallMs, rng: &Rng) -> Result<JoinToken, CommandError> {
     let files = read_files_option(args.files.as_deref())?;
     if let (Some(dir), Some(files)) = (&args.dir, &files) {
         // Check before the token is recorded in the directory.
@@ -212,7 +213,12 @@ fn set_contents(
     Ok(token)
 }
 
-fn create_signing(cluster: &str, keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<JoinToken> {
+fn create_signing(
+    cluster: &str,
+    keyring: &str,
+    now: WallMs,
+    rng: &Rng,
+) -> anyhow::Result<JoinToken> {
     let ca = create_ca(cluster, now)?;
     Ok(JoinToken {
         cluster: cluster.to_owned(),
@@ -226,7 +232,7 @@ fn create_signing(cluster: &str, keyring: &str, now: u64, rng: &Rng) -> anyhow::
     })
 }
 
-fn create_ca(cluster: &str, now: u64) -> anyhow::Result<PemCredential> {
+fn create_ca(cluster: &str, now: WallMs) -> anyhow::Result<PemCredential> {
     let ca = CertificateAuthority::create(cluster, now, CA_VALIDITY_DAYS)?;
     Ok(PemCredential {
         certificate: ca.certificate_pem().to_owned(),
@@ -235,7 +241,7 @@ fn create_ca(cluster: &str, now: u64) -> anyhow::Result<PemCredential> {
 }
 
 /// The cluster's CA allows no intermediate CAs, so the token gets a second CA, and `ca.key` stays where it is.
-fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<JoinToken> {
+fn create_for_existing(dir: &Path, now: WallMs, rng: &Rng) -> anyhow::Result<JoinToken> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     if dir.join(JOIN_KEYRING).exists() {
         return Err(anyhow!(
@@ -258,7 +264,7 @@ fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<JoinTo
     Ok(token)
 }
 
-fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<JoinToken> {
+fn create_for_node(dir: &Path, node: &NodeName, now: WallMs) -> anyhow::Result<JoinToken> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     let credential = read_ca(dir)?
         .issue_joined(node, None, now, NODE_VALIDITY_DAYS)?
@@ -299,7 +305,11 @@ fn read_cluster(dir: &Path) -> anyhow::Result<(String, Vec<String>, String)> {
 }
 
 /// Performs the next step of replacing a token. Nodes at adjacent steps trust each other.
-fn renew(mut token: JoinToken, now: u64, rng: &Rng) -> anyhow::Result<(JoinToken, &'static str)> {
+fn renew(
+    mut token: JoinToken,
+    now: WallMs,
+    rng: &Rng,
+) -> anyhow::Result<(JoinToken, &'static str)> {
     let (ca, next) = match token.identity {
         TokenIdentity::Signer { ca, next } => (ca, next),
         TokenIdentity::Node { name, .. } => {
@@ -364,7 +374,7 @@ fn set_lineage(keyring: &str, lineage: &KeyLineage) -> anyhow::Result<String> {
 }
 
 /// Returns the key ring with a new current key, and the old one as the previous key.
-fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
+fn add_key(keyring: &str, now: WallMs, rng: &Rng) -> anyhow::Result<String> {
     let old = KeyRing::parse(keyring)?.current().key().clone();
     let new = KeyRing::parse(&generate_keyring(now.max(old.created() + 1), rng)?)?;
     Ok(KeyRing::new(Some(old), new.current().key().clone(), None)?
@@ -374,7 +384,7 @@ fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
 
 /// Returns the key ring with a new key that is not used for encryption yet. Otherwise the first
 /// node to receive it would use it before its peers have it.
-fn add_next_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
+fn add_next_key(keyring: &str, now: WallMs, rng: &Rng) -> anyhow::Result<String> {
     let current = KeyRing::parse(keyring)?.current().key().clone();
     let next = KeyRing::parse(&add_key(keyring, now, rng)?)?
         .current()
@@ -396,7 +406,7 @@ fn keep_newest_key(keyring: &str) -> anyhow::Result<String> {
 }
 
 /// Returns a sort key that orders join key rings by replacement step.
-fn generation(join_keys: &KeyRing) -> (u64, bool) {
+fn generation(join_keys: &KeyRing) -> (WallMs, bool) {
     (
         join_keys.current().key().created(),
         join_keys.role(KeyRole::Previous).is_none(),

@@ -6,7 +6,7 @@ use proptest::{prop_assert, proptest};
 use super::format::JoinTokenError;
 use super::*;
 
-const NOW: u64 = 1_800_000_000_000;
+const NOW: WallMs = WallMs::from_millis(1_800_000_000_000);
 
 fn signing_token() -> JoinToken {
     let rng = Rng::system();

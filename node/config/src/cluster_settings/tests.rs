@@ -20,7 +20,7 @@ fn settings(pairs: &[(&str, &str)]) -> ClusterSettingMap {
         let setting = ClusterSetting {
             value: (*value).to_owned(),
             changed_by: "ada".to_owned(),
-            changed_at: 0,
+            changed_at: WallMs::ZERO,
         };
         ((*key).to_owned(), setting)
     });
@@ -62,7 +62,7 @@ fn file_overrides_cluster_and_cluster_overrides_default() {
     let mut resolved = Vec::new();
     let by_ada = SettingOrigin::Cluster {
         changed_by: "ada".to_owned(),
-        changed_at: 0,
+        changed_at: WallMs::ZERO,
     };
     assert_eq!(
         origin(&live, &mut resolved, "tickets.tgt.max_life"),

@@ -36,7 +36,7 @@ impl SignedInRequest {
                 name => self.service_name(&consent.service),
                 learns => names.into_iter().collect::<Vec<_>>().join(", "),
                 lasts => consent.scopes.contains(OFFLINE_ACCESS),
-                since => consent.granted_at,
+                since => consent.granted_at.as_millis(),
                 is_notice => strip_notice_prefix(&consent.service).is_some(),
             }
         };

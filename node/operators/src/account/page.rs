@@ -7,6 +7,7 @@ use super::SignedInRequest;
 use super::requirements::{FactorRequirement, is_removal_blocked};
 use crate::admin::{SessionFilter, SessionSelection, ticket_handle};
 use castor_cluster::tickets::OfflineAccess;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{MfaRecord, TrustedBrowser};
@@ -49,8 +50,8 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             handle => ticket_handle(&ring, &session.entry.key),
             address => session.tgt.client_address.as_str(),
             provider => provider_title(&request, &session.tgt.principal),
-            began => tickets.date(session.tgt.authenticated_at),
-            used => tickets.date(session.entry.last_used),
+            began => tickets.date(session.tgt.authenticated_at).as_millis(),
+            used => tickets.date(session.entry.last_used).as_millis(),
             is_own => session.entry.key == request.session.key(),
             offline => OfflineAccess::from_fields(&session.body.fields).map(|grant| request.service_name(&grant.client_id)),
         }
@@ -101,8 +102,8 @@ fn factor_section(
     let rows = kind.authenticators(record).into_iter();
     let rows = rows.map(|authenticator| {
         let key = record.keys.iter().find(|key| key.credential.id == authenticator.id);
-        let (alone, used) = (key.map(|key| key.is_passkey), key.and_then(|key| key.last_used));
-        context! { id => authenticator.id, name => authenticator.name, since => authenticator.enrolled_at, alone, used }
+        let (alone, used) = (key.map(|key| key.is_passkey), key.and_then(|key| key.last_used).map(WallMs::as_millis));
+        context! { id => authenticator.id, name => authenticator.name, since => authenticator.enrolled_at.as_millis(), alone, used }
     });
     let rows: Vec<_> = rows.collect();
     let before = record.factors();
@@ -127,8 +128,8 @@ fn record_context(request: &SignedInRequest, record: &MfaRecord) -> Value {
             id => browser.digest.as_str(),
             program,
             system,
-            since => browser.since,
-            until => browser.until,
+            since => browser.since.as_millis(),
+            until => browser.until.as_millis(),
             is_own => current.as_ref() == Some(&browser.digest),
         }
     };

@@ -14,6 +14,7 @@ use super::input::{JsonOrForm, bad_request, non_empty};
 use super::recorded_event::RecordedEvent;
 use crate::admin::Actor;
 use castor_audit::AuditAction;
+use castor_proto::time::WallMs;
 use castor_services::pattern::{MatchMode, Pattern, PatternError, UndecidableMatchError};
 
 /// The node keeps no older events.
@@ -151,7 +152,7 @@ struct AuditLogFilter {
 }
 
 impl AuditLogFilter {
-    fn parse(query: &AuditLogQuery, now_ms: u64) -> Result<Self, AuditQueryError> {
+    fn parse(query: &AuditLogQuery, now_ms: WallMs) -> Result<Self, AuditQueryError> {
         let since = match non_empty(query.interval.as_ref()) {
             None => None,
             Some(text) => Some(parse_interval_start(
@@ -276,7 +277,7 @@ mod tests {
                 action_performed: Some(action.to_owned()),
                 ..AuditLogQuery::default()
             };
-            AuditLogFilter::parse(&query, 0)
+            AuditLogFilter::parse(&query, WallMs::ZERO)
                 .map(|filter| filter.matches(&event).unwrap())
                 .map_err(|error| error.to_string())
         };

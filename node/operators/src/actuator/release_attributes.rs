@@ -22,6 +22,7 @@ use castor_authn::{AuthnOutcome, PasswordCredential};
 use castor_cas::outcome::{AuthenticationFacts, ValidationOutcome, ValidationSuccess};
 use castor_cas::response::json::{self, SingleValueStyle};
 use castor_cas::response::{plain, xml};
+use castor_proto::time::WallMs;
 use castor_services::RegisteredService;
 use castor_services::access::{AccessDecision, AccessRequest};
 use castor_services::release::ReleasedAttributes;
@@ -244,7 +245,7 @@ fn render_preview(
 }
 
 /// Builds the outcome of a validation that directly follows a login.
-fn success_outcome(released: &ReleasedAttributes, now: u64) -> ValidationOutcome {
+fn success_outcome(released: &ReleasedAttributes, now: WallMs) -> ValidationOutcome {
     let facts = released.authentication.then_some(AuthenticationFacts {
         long_term: false,
         new_login: true,

@@ -213,7 +213,7 @@ fn session_to_json(session: &StoredSession, ring: &KeyRing, handle: &Replication
         "principal_attributes": attributes,
         "authentication_attributes": authentication,
         "expiration_policy": {
-            "timeToLive": body.hard_expiry.saturating_sub(body.created) / 1000,
+            "timeToLive": body.hard_expiry.millis_since(body.created) / 1000,
             "timeToIdle": body.idle_ms / 1000,
             "maxExpirationTime": format_time(body.hard_expiry),
         },

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use castor_proto::delta::Entry;
 use castor_proto::seal::keyring::KeyRing;
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::ReplicationHandle;
 use http::{StatusCode, header};
 use serde::Deserialize;
@@ -143,7 +144,7 @@ fn ticket_to_json(
 ) -> Option<Value> {
     let body = TicketBody::decode(entry.body.as_ref()?).ok()?;
     let now = handle.now();
-    let is_idle = body.idle_ms > 0 && now.saturating_sub(entry.last_used) > body.idle_ms;
+    let is_idle = body.idle_ms > 0 && now.millis_since(entry.last_used) > body.idle_ms;
     let is_destroyed = |key| handle.store().is_destroyed(key);
     let has_ended = entry.destroyed.is_some() || body.hard_expiry <= now || is_idle;
     if has_ended || body.ancestors.iter().any(is_destroyed) {
@@ -161,7 +162,7 @@ fn ticket_to_json(
         "principal": principal,
         "proxiedBy": callback,
         "creationTime": format_time(body.created),
-        "lastTimeUsed": (entry.last_used > 0).then(|| format_time(entry.last_used)),
+        "lastTimeUsed": (entry.last_used > TicketTime::ZERO).then(|| format_time(entry.last_used)),
         "expirationTime": format_time(body.hard_expiry),
         "expired": false,
     }))

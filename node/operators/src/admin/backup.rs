@@ -71,7 +71,7 @@ pub(super) async fn create(
     );
     Json(Backup {
         cluster: admin.config.load().cluster.name.clone(),
-        created_at_ms: admin.handle.wall_now(),
+        created_at_ms: admin.handle.wall_now().as_millis(),
         versions,
         ring: ring.format().as_str().to_owned(),
     })

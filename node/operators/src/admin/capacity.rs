@@ -97,7 +97,7 @@ async fn collect_usage(admin: &Admin) -> Result<ClusterUsage, AdminError> {
     members.dedup_by(|item, other| item.0 == other.0);
     let config = admin.config.load();
     Ok(ClusterUsage {
-        now_ms: admin.handle.wall_now(),
+        now_ms: admin.handle.wall_now().as_millis(),
         nodes: members.into_iter().map(node).collect(),
         max_sessions: config.tickets.max_sessions,
         max_ticket_bytes: status.max_bytes,

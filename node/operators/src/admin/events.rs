@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use castor_proto::ids::{NodeName, WallMs};
+use castor_proto::ids::NodeName;
+use castor_proto::time::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::peers::query_peers;
@@ -51,7 +52,7 @@ fn local_events(audit: &Audit) -> NodeEvents {
     let buffered = audit.recent();
     let events = buffered.iter().filter_map(|event| {
         let line: ActionField = serde_json::from_str(&event.json).ok()?;
-        let time = u64::try_from(event.when.as_millisecond()).ok()?;
+        let time = WallMs::from_millis(u64::try_from(event.when.as_millisecond()).ok()?);
         Some((time, line.action))
     });
     NodeEvents {
@@ -81,11 +82,14 @@ fn aggregate(nodes: &[NodeEvents], now: WallMs) -> AuditEventCounts {
     let from = from.unwrap_or(now).min(now);
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     let mut histogram = [0; HISTOGRAM_BUCKETS];
-    let length = (now - from).max(1);
+    let length = now.millis_since(from).max(1);
     let events = nodes.iter().flat_map(|recent| &recent.events);
     for (time, action) in events.filter(|(time, _)| *time >= from) {
         *counts.entry(action).or_default() += 1;
-        let bucket = (time - from).saturating_mul(HISTOGRAM_BUCKETS as u64) / length;
+        let bucket = time
+            .millis_since(from)
+            .saturating_mul(HISTOGRAM_BUCKETS as u64)
+            / length;
         let bucket = usize::try_from(bucket)
             .unwrap_or(HISTOGRAM_BUCKETS)
             .min(HISTOGRAM_BUCKETS - 1);
@@ -123,10 +127,22 @@ mod tests {
     #[test]
     fn counts_only_interval_covered_by_all_nodes() {
         let (created, drained) = (AuditAction::ServiceTicketCreated, AuditAction::NodeDrained);
-        let truncated = node_events(true, &[(500, created), (400, drained)]);
-        let complete = node_events(false, &[(999, created), (100, created)]);
-        let counts = aggregate(&[truncated, complete], 1_000);
-        assert_eq!(counts.from, 400);
+        let truncated = node_events(
+            true,
+            &[
+                (WallMs::from_millis(500), created),
+                (WallMs::from_millis(400), drained),
+            ],
+        );
+        let complete = node_events(
+            false,
+            &[
+                (WallMs::from_millis(999), created),
+                (WallMs::from_millis(100), created),
+            ],
+        );
+        let counts = aggregate(&[truncated, complete], WallMs::from_millis(1_000));
+        assert_eq!(counts.from, WallMs::from_millis(400));
         let nonzero: Vec<_> = counts
             .actions
             .iter()

@@ -22,6 +22,7 @@ use castor_api::factors::{
 use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
 use castor_config::LiveConfig;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, key::check_rp_id};
 use castor_sso::factors::operators::{ImportedFactors, MfaResetOutcome, SkippedImports};
@@ -73,7 +74,7 @@ pub(crate) enum MfaResetResult {
     Done {
         owner: UserName,
         bypass_code: SecretText,
-        until: u64,
+        until: WallMs,
         sessions_ended: usize,
         /// Whether some sessions could not be ended.
         sessions_left: bool,
@@ -252,7 +253,7 @@ async fn perform_reset(
     })
 }
 
-fn to_mfa_user(record: &MfaRecord, now: u64, factors: Option<&MfaManager>) -> MfaUser {
+fn to_mfa_user(record: &MfaRecord, now: WallMs, factors: Option<&MfaManager>) -> MfaUser {
     let day_pass = factors.and_then(|factors| factors.active_bypass_code(record));
     let day_bypass = day_pass.map(|bypass| DayBypassInfo {
         until: clock::format_timestamp(bypass.until),
@@ -263,7 +264,7 @@ fn to_mfa_user(record: &MfaRecord, now: u64, factors: Option<&MfaManager>) -> Mf
     let bypass = record
         .enrollment_code
         .as_ref()
-        .filter(|bypass| bypass.until > 0);
+        .filter(|bypass| bypass.until > WallMs::ZERO);
     let bypass = bypass.map(|bypass| clock::format_timestamp(bypass.until));
     let authenticators = |factor| {
         let authenticators = kinds::for_factor(factor).authenticators(record).into_iter();

@@ -14,6 +14,7 @@ use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Form, Json};
 use castor_proto::ticket::{Payload, Principal, Tgt};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::{ReplicationError, ReplicationHandle};
 use castor_replication::engine::NewReusableTicket;
 use http::StatusCode;
@@ -112,7 +113,7 @@ async fn create_all(
     Ok(())
 }
 
-fn synthetic_session(number: u64, now: u64, demo: &DemoFillConfig) -> NewReusableTicket {
+fn synthetic_session(number: u64, now: TicketTime, demo: &DemoFillConfig) -> NewReusableTicket {
     NewReusableTicket {
         id: None,
         lifetime_ms: demo.lifetime_ms,
@@ -176,10 +177,11 @@ mod tests {
             lifetime_ms: 5,
             idle_ms: 3,
         };
-        let name = |number| match synthetic_session(number, 1, &demo).payload {
-            Payload::Tgt(tgt) => tgt.principal.id,
-            other => panic!("{other:?}"),
-        };
+        let name =
+            |number| match synthetic_session(number, TicketTime::from_millis(1), &demo).payload {
+                Payload::Tgt(tgt) => tgt.principal.id,
+                other => panic!("{other:?}"),
+            };
         assert_eq!(name(3), name(100_003));
     }
 

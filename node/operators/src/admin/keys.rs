@@ -5,6 +5,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Form, Json};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::KeyId;
+use castor_proto::time::WallMs;
 use http::StatusCode;
 use serde::Deserialize;
 
@@ -134,7 +135,7 @@ pub(super) async fn rotate_data_key(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
 ) -> Response {
-    match admin.keys.rotate_data_key(u64::MAX).await.transpose() {
+    match admin.keys.rotate_data_key(WallMs::MAX).await.transpose() {
         Some(result) => audit_and_respond(&admin, &actor, AuditAction::DataKeyRotated, result),
         None => error_response(
             StatusCode::CONFLICT,

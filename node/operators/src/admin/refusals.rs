@@ -14,8 +14,8 @@ use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use castor_api::factors::MfaUserError;
 use castor_api::refusals::{RefusalList, RefusalQuery, RefusalRecord};
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketId;
+use castor_proto::time::WallMs;
 use http::StatusCode;
 use jiff::SignedDuration;
 
@@ -329,9 +329,10 @@ impl LocalRefusals {
             // The cluster forgets a ticket a few seconds after it expires, but a session remembers
             // the last ticket of each service.
             let issued_at = tickets.get(refusal.ticket.as_ref()?)?;
-            let refused_at = u64::try_from(entry.when.as_millisecond()).unwrap_or_default();
+            let refused_at = clock::from_timestamp(entry.when);
             refusal.user = Some((*user).clone());
-            refusal.age_ms = (refusal.age_ms).or_else(|| refused_at.checked_sub(*issued_at));
+            refusal.age_ms =
+                (refusal.age_ms).or_else(|| refused_at.checked_millis_since(*issued_at));
             Some(refusal)
         });
         results.take(effective_limit(query)).collect()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::seal::keyring::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{Payload, TicketBody, TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::ReplicationHandle;
 use castor_replication::engine::Destroyed;
 use serde::Deserialize;
@@ -176,16 +177,16 @@ impl StoredSession {
         })
     }
 
-    fn is_live(&self, now: u64) -> bool {
+    fn is_live(&self, now: TicketTime) -> bool {
         is_live(&self.entry, &self.body, now)
     }
 
-    fn matches(&self, filter: &SessionFilter, ring: &KeyRing, now: u64) -> bool {
+    fn matches(&self, filter: &SessionFilter, ring: &KeyRing, now: TicketTime) -> bool {
         let equals = |expected: &Option<String>, actual: &str| {
             expected.as_deref().is_none_or(|value| value == actual)
         };
         let is_user = |user: &str| is_equivalent(user, self.tgt.principal.name.as_str());
-        let age = now.saturating_sub(self.tgt.authenticated_at) / 1000;
+        let age = now.millis_since(self.tgt.authenticated_at) / 1000;
         let id = &self.body.id;
         let has_key = || {
             ring.iter()
@@ -224,8 +225,8 @@ impl StoredSession {
     }
 }
 
-fn is_live(entry: &Entry, body: &TicketBody, now: u64) -> bool {
-    let idle = body.idle_ms > 0 && now.saturating_sub(entry.last_used) > body.idle_ms;
+fn is_live(entry: &Entry, body: &TicketBody, now: TicketTime) -> bool {
+    let idle = body.idle_ms > 0 && now.millis_since(entry.last_used) > body.idle_ms;
     entry.destroyed.is_none() && now < body.hard_expiry && !idle
 }
 
@@ -315,7 +316,7 @@ impl SessionManager {
                         && let Payload::Tgt(tgt) = &body.payload
                     {
                         activity.sessions += 1;
-                        let minute = now.saturating_sub(tgt.authenticated_at) / 60_000;
+                        let minute = now.millis_since(tgt.authenticated_at) / 60_000;
                         let minute = usize::try_from(minute).unwrap_or(usize::MAX);
                         if let Some(count) = activity.logins_per_minute.get_mut(minute) {
                             *count += 1;

@@ -19,6 +19,7 @@ use castor_api::tokens::{
 };
 use castor_audit::AuditAction;
 use castor_cluster::documents::DocumentChangeError;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_sso::factors::tokens::{SkippedTokens, TokenAssignmentError, TokenInventoryEntry};
 use castor_sso::mail::{MfaEvent, MfaNotification};
@@ -144,7 +145,7 @@ fn token_info(token: TokenInventoryEntry) -> HardwareTokenSummary {
         seconds,
         algorithm: algorithm.to_owned(),
         drift_seconds: token.drift_seconds,
-        used: (token.used_at > 0).then(|| clock::format_timestamp(token.used_at)),
+        used: (token.used_at > WallMs::ZERO).then(|| clock::format_timestamp(token.used_at)),
     }
 }
 

@@ -39,7 +39,7 @@ async fn show(request: SignedInRequest) -> Response {
         Err(error) => return request.admin_error_page(&error),
     };
     let now = request.site.sso.replica.date_now();
-    let length = now.saturating_sub(counts.from);
+    let length = now.millis_since(counts.from);
     let rows = counts.actions.iter().map(|(action, count)| {
         context! { name => action.title(), action => action.name(), count }
     });
@@ -55,12 +55,12 @@ async fn show(request: SignedInRequest) -> Response {
         .enumerate()
         .map(|(index, buckets)| {
             let begin = counts.from + length * (index as u64 * 10) / counts.histogram.len() as u64;
-            context! { begin, count => buckets.iter().sum::<usize>() }
+            context! { begin => begin.as_millis(), count => buckets.iter().sum::<usize>() }
         });
     request.render(
         "events.html",
         context! {
-            from => counts.from,
+            from => counts.from.as_millis(),
             rows => rows.collect::<Vec<Value>>(),
             sum => counts.histogram.iter().sum::<usize>(),
             most => counts.histogram.iter().max(),

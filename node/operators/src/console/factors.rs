@@ -138,13 +138,14 @@ pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
             } else {
                 factor.names().label
             };
-            context! { name => item.name, since => item.enrolled_at, kind }
+            context! { name => item.name, since => item.enrolled_at.as_millis(), kind }
         })
     });
     let operator = request.session.tgt.principal.name.as_str();
     let store = request.site.sso.factors.as_ref();
     let day_pass = store.and_then(|store| store.active_bypass_code(record));
-    let day_pass = day_pass.map(|bypass| context! { until => bypass.until, uses => bypass.uses });
+    let day_pass =
+        day_pass.map(|bypass| context! { until => bypass.until.as_millis(), uses => bypass.uses });
     let pending_reset = record.active_reset_request(now);
     context! {
         user => record.user.as_str(),
@@ -154,7 +155,7 @@ pub(super) fn row(request: &SignedInRequest, record: &MfaRecord) -> Value {
         browsers => record.browsers.iter().filter(|item| now < item.until).count(),
         is_off => record.is_locked_out(),
         day_pass,
-        pass_until => record.enrollment_code.as_ref().map(|bypass| bypass.until),
+        pass_until => record.enrollment_code.as_ref().map(|bypass| bypass.until.as_millis()),
         lacks_pass => record.is_enrollment_code_expired(now),
         is_own => record.user.key() == UserKey::new(operator),
         wanted_by => pending_reset.map(|pending_reset| pending_reset.requested_by.as_str()),
@@ -247,7 +248,7 @@ async fn reset(request: SignedInRequest) -> Response {
             ..
         }) => request.render(
             "factors_reset.html",
-            context! { user => owner.as_str(), pass => &*code, until, partly => sessions_left, account => request.account_url() },
+            context! { user => owner.as_str(), pass => &*code, until => until.as_millis(), partly => sessions_left, account => request.account_url() },
         ),
         Err(error) => request.help_desk_error(&return_path, &error),
     }
@@ -277,7 +278,7 @@ async fn day_bypass(request: SignedInRequest) -> Response {
             ..
         }) => request.render(
             "factors_pass.html",
-            context! { user => owner.as_str(), pass => &*code, until },
+            context! { user => owner.as_str(), pass => &*code, until => until.as_millis() },
         ),
         Ok(BypassCodeOutcome::AwaitingApproval { .. }) => {
             request.flash_success(&return_path, "factors_waits", &name)

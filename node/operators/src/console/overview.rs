@@ -87,7 +87,7 @@ async fn show(request: SignedInRequest) -> Response {
 /// Runs the checks of `castor doctor` that need no probe. They only count invalid files, so this
 /// node's file errors are appended.
 fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> Vec<Value> {
-    let now = i64::try_from(request.site.sso.replica.date_now() / 1_000).unwrap_or(i64::MAX);
+    let now = i64::try_from(request.site.sso.replica.date_now().as_secs()).unwrap_or(i64::MAX);
     let checks = doctor::run_checks(diagnostics, now).into_iter();
     let reported = checks.flat_map(|(_, outcome)| match outcome {
         CheckOutcome::Failed(findings) => findings,
@@ -207,7 +207,7 @@ fn provider_rows(diagnostics: &ClusterDiagnostics) -> Vec<Value> {
 fn key_rows(request: &SignedInRequest) -> Vec<Value> {
     let ring = request.site.sso.replica.keyring();
     let keys = ring.iter().map(|entry| {
-        let (id, created) = (entry.id().to_string(), entry.key().created());
+        let (id, created) = (entry.id().to_string(), entry.key().created().as_millis());
         context! { id, role => entry.role().as_str(), created }
     });
     keys.collect()

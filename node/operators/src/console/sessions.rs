@@ -153,7 +153,7 @@ pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
         context! {
             name => definition.map(|definition| definition.name.clone()),
             url => mask_tickets(&visited.url),
-            at => tickets.date(visited.stamp),
+            at => tickets.date(visited.stamp).as_millis(),
         }
     });
     context! {
@@ -161,9 +161,9 @@ pub(super) fn row(request: &SignedInRequest, session: &StoredSession) -> Value {
         user => tgt.principal.name.as_str(),
         user_query => form::encode(tgt.principal.name.as_str()),
         address => tgt.client_address.as_str(),
-        began => tickets.date(tgt.authenticated_at),
-        used => tickets.date(entry.last_used),
-        ends => tickets.date(body.hard_expiry),
+        began => tickets.date(tgt.authenticated_at).as_millis(),
+        used => tickets.date(entry.last_used).as_millis(),
+        ends => tickets.date(body.hard_expiry).as_millis(),
         provider => tgt.principal.login.provider(),
         remembered => tgt.remember_me,
         offline => OfflineAccess::from_fields(&body.fields).map(|offline| offline.client_id),

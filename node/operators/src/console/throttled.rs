@@ -9,6 +9,7 @@ use crate::admin::throttles::{
     ThrottleQuery, audit_throttle_search, clear_throttles, find_throttles,
 };
 use castor_authn::throttle::{ThrottleCounter, ThrottleScope};
+use castor_proto::time::WallMs;
 use castor_web::form;
 use castor_web::routing::{get, post};
 
@@ -82,8 +83,8 @@ pub(super) fn row(counter: &ThrottleCounter) -> Value {
         user => counter.user.as_deref(),
         address => counter.address.as_str(),
         failures => counter.failures,
-        last => counter.last_failure,
-        until => counter.blocked_until,
+        last => counter.last_failure.as_millis(),
+        until => counter.blocked_until.map(WallMs::as_millis),
     }
 }
 

@@ -118,7 +118,7 @@ impl SiteRenderer {
             t => catalog.value(),
             done => flash_text,
             is_refused => flash.as_ref().is_some_and(|flash| flash.is_error),
-            now => context.sso.replica.date_now(),
+            now => context.sso.replica.date_now().as_millis(),
             at => format!("{prefix}{}", S::ENTRY.path),
             prefix,
             brand => theme.brand.value.clone(),

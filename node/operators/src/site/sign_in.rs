@@ -3,6 +3,7 @@
 
 use axum::response::Response;
 use castor_proto::ticket::TicketId;
+use castor_proto::time::TicketTime;
 
 use super::Site;
 use super::signed_in_request::UncheckedRequest;
@@ -67,7 +68,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
     /// Returns the time since the user last authenticated.
     pub(crate) fn auth_age_ms(&self, tgt: &SessionData) -> u64 {
         let now = self.context.sso.replica.now();
-        now.saturating_sub(tgt.authentication_time().unwrap_or(0))
+        now.millis_since(tgt.authentication_time().unwrap_or(TicketTime::ZERO))
     }
 
     /// Requires a new login. Returns an error page if the user's external IdP cannot force

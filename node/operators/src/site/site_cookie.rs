@@ -3,10 +3,10 @@
 //! It holds the session id and the time of its last use, sealed with the cluster's keys. Unlike the
 //! ticket-granting cookie, it is not sent with cross-site forms, and no sibling host can set it.
 
-use castor_proto::ids::WallMs;
 use castor_proto::seal::aead::{Nonce, SealedValue};
 use castor_proto::seal::{KeyPurpose, KeyRing};
 use castor_proto::ticket::{TicketId, TicketKind};
+use castor_proto::time::TicketTime;
 use http::{HeaderMap, HeaderValue};
 
 use super::Site;
@@ -23,7 +23,7 @@ pub(super) struct SiteCookie {
     pub(super) session: TicketId,
     /// Identifies the user even after the session has been purged.
     pub(super) user_digest: String,
-    pub(super) last_used: WallMs,
+    pub(super) last_used: TicketTime,
 }
 
 pub(super) fn hash_user_name(name: &str) -> String {
@@ -66,13 +66,13 @@ impl SiteCookie {
         })
     }
 
-    pub(super) fn is_idle(&self, now: WallMs) -> bool {
-        now.saturating_sub(self.last_used) > IDLE_TIMEOUT_MS
+    pub(super) fn is_idle(&self, now: TicketTime) -> bool {
+        now.millis_since(self.last_used) > IDLE_TIMEOUT_MS
     }
 
     /// Returns whether the cookie should be rewritten.
-    pub(super) fn is_stale(&self, now: WallMs) -> bool {
-        now.saturating_sub(self.last_used) > REFRESH_AFTER_MS
+    pub(super) fn is_stale(&self, now: TicketTime) -> bool {
+        now.millis_since(self.last_used) > REFRESH_AFTER_MS
     }
 
     /// Seals the cookie and returns its `Set-Cookie` value.

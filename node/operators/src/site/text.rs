@@ -1,5 +1,6 @@
 //! Template functions and filters for messages, numbers, dates and untrusted names.
 
+use castor_proto::time::WallMs;
 use minijinja::value::{Kwargs, Value};
 use minijinja::{Environment, Error, ErrorKind, State};
 
@@ -108,8 +109,9 @@ fn format_date(state: &State<'_, '_>, time_ms: u64) -> Result<Value, Error> {
     let (key, number) = relative_time(now.unwrap_or(time_ms), time_ms);
     let label = lookup_message(state, key).ok_or_else(|| missing_message(key))?;
     let label = escape_html(&label.replace("{number}", &number.to_string()));
-    let exact = clock::timestamp(time_ms).strftime("%Y-%m-%d %H:%M:%S");
-    let iso = clock::format_timestamp(time_ms);
+    let time = WallMs::from_millis(time_ms);
+    let exact = clock::timestamp(time).strftime("%Y-%m-%d %H:%M:%S");
+    let iso = clock::format_timestamp(time);
     Ok(Value::from_safe_string(format!(
         "<time datetime=\"{iso}\" title=\"{exact} UTC\">{label}</time>"
     )))

@@ -178,7 +178,7 @@ fn request_strategy_matches_address_and_headers() {
     headers.insert("user-agent", HeaderValue::from_static("Firefox/140"));
     headers.insert("x-zone", HeaderValue::from_static("inside"));
     let request = AccessRequest {
-        now: 0,
+        now: WallMs::ZERO,
         address: Some([10, 20, 3, 4].into()),
         headers: &headers,
     };

@@ -3,7 +3,7 @@
 //! Accepts ISO 8601 with or without an offset, a bracketed zone or a time of day, as well as RFC
 //! 2822 and the US format.
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::WallMs;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, Zoned};
@@ -58,7 +58,7 @@ pub(super) fn parse(text: &str, zone: &TimeZone, boundary: DayBoundary) -> Optio
         let civil = parse_civil(text, boundary)?;
         Some(civil.to_zoned(zone.clone()).ok()?.timestamp())
     })?;
-    Some(u64::try_from(timestamp.as_millisecond()).unwrap_or(0))
+    Some(castor_util::clock::from_timestamp(timestamp))
 }
 
 fn parse_absolute(text: &str) -> Option<Timestamp> {
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn parses_all_date_formats() {
         let utc = |text| parse(text, &TimeZone::UTC, DayBoundary::Start);
-        let noon = 1_788_264_000_000;
+        let noon = WallMs::from_millis(1_788_264_000_000);
         for text in [
             "2026-09-01T12:00:00Z",
             "2026-09-01T14:00:00+02:00",
@@ -139,7 +139,7 @@ mod tests {
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
         let local = parse("2026-09-01T14:00:00", &berlin, DayBoundary::Start);
         assert_eq!(local, Some(noon));
-        assert_eq!(utc("1969-01-01"), Some(0));
+        assert_eq!(utc("1969-01-01"), Some(WallMs::ZERO));
         for text in [
             "",
             "soon",

@@ -1,6 +1,6 @@
 //! Parses the expiration policies of a service's tickets and of the definition itself.
 
-use castor_proto::ids::WallMs;
+use castor_proto::time::WallMs;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 

@@ -27,8 +27,6 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use castor_proto::ids::WallMs;
-
 use super::access::{AccessDecision, AccessRequest, AccessStrategy};
 use super::factor_policy::FactorPolicy;
 use super::handlers::HandlerPolicy;
@@ -44,6 +42,7 @@ use super::release::{
 use super::rules::{AttributeCondition, Truth};
 use super::saml::SpSettings;
 use castor_config::types::AccessProtocol;
+use castor_proto::time::WallMs;
 use castor_user::User;
 use castor_util::text::look_alike_hint;
 use matcher::{ServiceMatcher, prefix_pattern, read_matcher};

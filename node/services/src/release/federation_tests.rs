@@ -2,6 +2,7 @@
 
 use castor_api::decisions::ReleaseRule;
 use castor_config::{AttributeValueRule, Config, SubjectIdFormat};
+use castor_proto::time::WallMs;
 use castor_saml::metadata::ServiceProvider;
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -222,7 +223,7 @@ fn dry_run_without_metadata_denies_access() {
         factors: Config::defaults().unwrap().factors,
     };
     let no_metadata = castor_api::saml::SamlPreview::default();
-    let found = crate::dry_run::for_sp(&snapshot, ENTITY_ID, no_metadata, Some(user), 0);
+    let found = crate::dry_run::for_sp(&snapshot, ENTITY_ID, no_metadata, Some(user), WallMs::ZERO);
     let result = found.user.unwrap();
     assert!(result.denial.is_some() && result.released.is_none());
 }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{APPROVAL_TIMEOUT_MS, PendingMfaApproval};
 use super::{CodeVerification, MfaManager, MfaRecord, kinds, record_id};
 use castor_cluster::documents::DocumentChangeError;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
@@ -32,8 +33,8 @@ pub struct BypassCode {
     user: UserName,
     /// The keyed hash of the code. `None` if none has been issued.
     hash: Option<CodeHash>,
-    /// The expiry, in milliseconds since the Unix epoch.
-    pub until: u64,
+    /// The expiry.
+    pub until: WallMs,
     /// The TOTP authenticators and security keys that the code replaces.
     #[serde(rename = "stands_for")]
     authenticator_ids: Vec<String>,
@@ -54,8 +55,8 @@ pub enum BypassCodeOutcome {
     Issued {
         /// The plaintext code, which is displayed only once.
         code: SecretText,
-        /// The expiry, in milliseconds since the Unix epoch.
-        until: u64,
+        /// The expiry.
+        until: WallMs,
         /// The user name as it appears in sessions.
         user: UserName,
         /// The first operator, if two were required.
@@ -87,7 +88,7 @@ impl BypassCode {
         Self {
             user: user.to_owned(),
             hash: None,
-            until: 0,
+            until: WallMs::ZERO,
             authenticator_ids: Vec::new(),
             uses: 0,
             issued_by: String::new(),
@@ -95,7 +96,7 @@ impl BypassCode {
         }
     }
 
-    fn is_valid(&self, record: &MfaRecord, now: u64) -> bool {
+    fn is_valid(&self, record: &MfaRecord, now: WallMs) -> bool {
         let enrolled = authenticator_ids(record);
         let is_enrolled = |id: &String| enrolled.contains(id);
         self.hash.is_some() && now < self.until && self.authenticator_ids.iter().any(is_enrolled)

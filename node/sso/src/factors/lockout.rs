@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{LOCKOUT_MARKER, MfaRecord};
 use super::{MfaManager, SYSTEM_AUTHOR, record_id};
 use castor_cluster::documents::DocumentChangeError;
+use castor_proto::time::WallMs;
 use castor_user::UserName;
 use castor_util::boxed;
 
@@ -31,7 +32,7 @@ struct FailedAttempts {
     wrong_codes: u32,
     /// In milliseconds since the Unix epoch.
     #[serde(rename = "told", default)]
-    warned_at: u64,
+    warned_at: WallMs,
 }
 
 impl FailedAttempts {
@@ -39,7 +40,7 @@ impl FailedAttempts {
         Self {
             user: user.to_owned(),
             wrong_codes: 0,
-            warned_at: 0,
+            warned_at: WallMs::ZERO,
         }
     }
 }

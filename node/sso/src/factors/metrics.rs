@@ -198,6 +198,8 @@ impl MfaMetrics {
 
 #[cfg(test)]
 mod tests {
+    use castor_proto::time::WallMs;
+
     use super::*;
 
     #[test]
@@ -213,7 +215,9 @@ mod tests {
         for verification in [
             CodeVerification::Valid,
             CodeVerification::EnrollmentCode,
-            CodeVerification::BypassCode { until: 1 },
+            CodeVerification::BypassCode {
+                until: WallMs::from_millis(1),
+            },
             CodeVerification::Invalid,
             CodeVerification::ClockSkew(-2),
             CodeVerification::Throttled(1),

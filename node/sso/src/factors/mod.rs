@@ -47,6 +47,7 @@ use crate::mail::Mailer;
 use castor_authn::Throttle;
 use castor_cluster::documents::{DocumentChangeError, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::boxed;
@@ -97,7 +98,7 @@ pub enum CodeVerification {
     EnrollmentCode,
     /// A bypass code, which replaces the second factor. `until` is in milliseconds since the Unix
     /// epoch.
-    BypassCode { until: u64 },
+    BypassCode { until: WallMs },
     /// The code is incorrect or was already used.
     Invalid,
     /// The authenticator's clock is off by this many minutes. Positive means ahead.
@@ -125,7 +126,7 @@ impl CodeVerification {
         }
     }
 
-    pub(crate) fn bypass_code_expiry(self) -> Option<u64> {
+    pub(crate) fn bypass_code_expiry(self) -> Option<WallMs> {
         match self {
             Self::BypassCode { until } => Some(until),
             _ => None,

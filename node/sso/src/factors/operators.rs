@@ -8,6 +8,7 @@ use super::kinds::{ImportAuthenticatorError, code::ImportedTotp, key::ImportedSe
 use super::record::{ENROLLMENT_CODE_LIFETIME_MS, EnrollmentCode, PendingMfaApproval};
 use super::{MfaManager, MfaReadError, MfaRecord, record_id};
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Precondition, SECOND_FACTOR};
+use castor_proto::time::WallMs;
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 
@@ -18,8 +19,8 @@ pub enum MfaResetOutcome {
     Done {
         /// The plaintext enrollment code, which is displayed only once.
         code: SecretText,
-        /// The expiry of the code, in milliseconds since the Unix epoch.
-        until: u64,
+        /// The expiry of the code.
+        until: WallMs,
         /// The user name as it appears in sessions.
         user: UserName,
         /// The first operator, if two were required.

@@ -13,6 +13,7 @@ use prometheus::{IntCounter, PullingGauge, Registry};
 
 use super::record_id;
 use castor_cluster::tickets::{AcceptorSet, Tickets};
+use castor_proto::time::{TicketTime, WallMs};
 use castor_user::UserName;
 
 /// The audit text for a login that was accepted without the quorum.
@@ -34,7 +35,7 @@ pub struct QuorumOverride {
     /// without a quorum.
     token_steps: Arc<Mutex<HashMap<String, u64>>>,
     /// The wall-clock time at which this process started.
-    started_at: u64,
+    started_at: WallMs,
     accepted: IntCounter,
 }
 
@@ -68,16 +69,13 @@ impl QuorumOverride {
         let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let until = self.tickets.now().saturating_add(ms);
         self.allowed_until
-            .store(if ms == 0 { 0 } else { until }, Relaxed);
+            .store(if ms == 0 { 0 } else { until.as_millis() }, Relaxed);
     }
 
     /// Returns the remaining duration of an operator's override.
     pub fn time_left(&self) -> Duration {
-        Duration::from_millis(
-            self.allowed_until
-                .load(Relaxed)
-                .saturating_sub(self.tickets.now()),
-        )
+        let until = TicketTime::from_millis(self.allowed_until.load(Relaxed));
+        Duration::from_millis(until.millis_since(self.tickets.now()))
     }
 
     /// Returns whether the setting or an operator has enabled the override.
@@ -100,7 +98,7 @@ impl QuorumOverride {
 
     /// Returns the nodes that decide on a challenge that was issued for the voters. If it predates
     /// this process, a previous incarnation may have accepted it, which only the voters know.
-    pub(crate) fn deciders_for_challenge(&self, issued_at: u64) -> AcceptorSet {
+    pub(crate) fn deciders_for_challenge(&self, issued_at: WallMs) -> AcceptorSet {
         if issued_at >= self.started_at {
             self.deciders()
         } else {

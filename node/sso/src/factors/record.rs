@@ -4,6 +4,7 @@
 
 use castor_factors::recovery::CodeHash;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::kinds::{self, code::TotpAuthenticator, key::SecurityKey};
@@ -116,7 +117,7 @@ pub struct EnrollmentCode {
     pub hash: CodeHash,
     /// The expiry, in milliseconds since the Unix epoch. After it, the help desk has to issue a new
     /// code.
-    pub until: u64,
+    pub until: WallMs,
 }
 
 /// A request for a reset or a bypass code that a second operator has to approve.
@@ -125,8 +126,8 @@ pub struct PendingMfaApproval {
     /// The first operator.
     #[serde(rename = "by")]
     pub requested_by: String,
-    /// The time of the request, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time of the request.
+    pub since: WallMs,
 }
 
 /// A browser that may skip MFA.
@@ -136,10 +137,10 @@ pub struct TrustedBrowser {
     pub digest: String,
     /// A description based on its user agent.
     pub name: String,
-    /// When it became trusted, in milliseconds since the Unix epoch.
-    pub since: u64,
-    /// The expiry, in milliseconds since the Unix epoch.
-    pub until: u64,
+    /// When it became trusted.
+    pub since: WallMs,
+    /// The expiry.
+    pub until: WallMs,
     /// The factor that the user verified in this browser.
     pub factor: String,
 }
@@ -212,7 +213,7 @@ impl MfaRecord {
     }
 
     /// Returns whether the user needs an enrollment code, but theirs has expired.
-    pub fn is_enrollment_code_expired(&self, now_ms: u64) -> bool {
+    pub fn is_enrollment_code_expired(&self, now_ms: WallMs) -> bool {
         self.enrollment_code
             .as_ref()
             .is_some_and(|code| code.until <= now_ms)
@@ -248,7 +249,7 @@ impl MfaRecord {
     }
 
     /// Returns the pending reset, unless it has timed out.
-    pub fn active_reset_request(&self, now_ms: u64) -> Option<&PendingMfaApproval> {
+    pub fn active_reset_request(&self, now_ms: WallMs) -> Option<&PendingMfaApproval> {
         let request = self.pending_reset.as_ref();
         request.filter(|request| now_ms < request.since + APPROVAL_TIMEOUT_MS)
     }
@@ -269,7 +270,7 @@ impl MfaRecord {
     }
 
     /// Adds a trusted browser and drops expired ones.
-    pub fn trust_browser(&mut self, browser: TrustedBrowser, now_ms: u64) {
+    pub fn trust_browser(&mut self, browser: TrustedBrowser, now_ms: WallMs) {
         self.browsers.retain(|trusted| now_ms < trusted.until);
         if self.browsers.len() >= MAX_TRUSTED_BROWSERS {
             self.browsers.remove(0);
@@ -278,7 +279,7 @@ impl MfaRecord {
     }
 
     /// Returns the trusted browser with this cookie digest, unless it has expired.
-    pub fn find_trusted_browser(&self, digest: &str, now_ms: u64) -> Option<&TrustedBrowser> {
+    pub fn find_trusted_browser(&self, digest: &str, now_ms: WallMs) -> Option<&TrustedBrowser> {
         let mut browsers = self.browsers.iter();
         browsers.find(|browser| browser.digest == digest && now_ms < browser.until)
     }

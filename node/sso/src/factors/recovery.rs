@@ -4,11 +4,12 @@ use castor_factors::recovery::{CodeHash, RecoveryCode};
 
 use super::{CodeVerification, MfaManager, MfaRecord};
 use castor_cluster::tickets::SingleUseOutcome;
+use castor_proto::time::WallMs;
 use castor_user::UserName;
 
 impl MfaRecord {
     /// Returns whether `input` is the user's enrollment code and has not expired.
-    pub fn matches_enrollment_code(&self, input: &str, key: &[u8; 32], now_ms: u64) -> bool {
+    pub fn matches_enrollment_code(&self, input: &str, key: &[u8; 32], now_ms: WallMs) -> bool {
         let hash = RecoveryCode::parse(input).map(|code| code.hash(key));
         let stored = self
             .enrollment_code

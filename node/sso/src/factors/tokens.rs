@@ -21,6 +21,7 @@ use super::record::AddAuthenticatorError;
 use super::{CodeVerification, EnrollmentCode, MfaManager, MfaReadError, MfaRecord, SYSTEM_AUTHOR};
 use castor_cluster::documents::{DocumentChange, DocumentChangeError, Precondition, SECOND_FACTOR};
 use castor_cluster::tickets::{AcceptorSet, MAX_VALUE_LIFETIME_MS, SingleUseOutcome};
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::{UserKey, UserName};
 use castor_util::boxed;
@@ -51,7 +52,7 @@ struct StoredToken {
     #[serde(default)]
     used_by: String,
     #[serde(default)]
-    used_at: u64,
+    used_at: WallMs,
 }
 
 /// The tokens that an import skipped.
@@ -76,8 +77,8 @@ pub struct TokenInventoryEntry {
     pub algorithm: TotpAlgorithm,
     /// The measured clock drift. Positive means that the token is ahead.
     pub drift_seconds: i64,
-    /// When a code was last accepted, in milliseconds since the Unix epoch, or 0 if never.
-    pub used_at: u64,
+    /// When a code was last accepted, or 0 if never.
+    pub used_at: WallMs,
 }
 
 /// An error from assigning, unassigning or deleting a token.
@@ -196,7 +197,7 @@ impl MfaManager {
                         clock: TokenClock::with_drift(new.drift_steps),
                         authenticator_id: String::new(),
                         used_by: String::new(),
-                        used_at: 0,
+                        used_at: WallMs::ZERO,
                     };
                     let text = serde_json::to_string(&stored);
                     changes.push(DocumentChange {
@@ -356,7 +357,7 @@ impl MfaManager {
         // An undisclosed, expired code blocks enrollment until the next reset.
         let unusable_code = EnrollmentCode {
             hash: RecoveryCode::new(&self.rng.bytes()).hash(&self.recovery_key(&user)),
-            until: 0,
+            until: WallMs::ZERO,
         };
         let remove = |record: &mut MfaRecord| {
             record
@@ -442,7 +443,7 @@ impl MfaManager {
         deciders: &AcceptorSet,
     ) -> CodeVerification {
         let displayed_at = step.saturating_add_signed(-drift) * u64::from(step_seconds) * 1000;
-        let since = displayed_at.saturating_sub(MAX_VALUE_LIFETIME_MS / 2);
+        let since = WallMs::from_millis(displayed_at).saturating_sub(MAX_VALUE_LIFETIME_MS / 2);
         let (value, span) = (
             format!("token {serial} {step}"),
             (since, since + MAX_VALUE_LIFETIME_MS),
@@ -537,7 +538,7 @@ fn record_token_use(
     stored: &mut StoredToken,
     verification: TokenVerification,
     attempt_id: &str,
-    date: u64,
+    date: WallMs,
 ) -> Result<CodeVerification, CodeVerification> {
     match verification {
         TokenVerification::Valid(clock) => {

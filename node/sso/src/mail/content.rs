@@ -12,6 +12,7 @@ use lettre::{Address, Message};
 
 use super::{MfaNotification, SendMailError, first_value};
 use castor_config::{self as config, Config};
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_util::clock;
 use castor_web::language::{LanguagePreferences, LocaleTag};
@@ -106,7 +107,7 @@ pub(super) fn render(
     languages: &[LocaleTag],
     config: &Config,
     notification: &MfaNotification,
-    time_ms: u64,
+    time_ms: WallMs,
 ) -> MailContent {
     let messages = renderer.messages.first_available(languages);
     let key = notification.event.subject_key();
@@ -192,7 +193,7 @@ fn strip_control_chars(name: &str) -> String {
     name.chars().filter(|c| !c.is_control()).collect()
 }
 
-fn format_time(time: u64, zone: TimeZone) -> String {
+fn format_time(time: WallMs, zone: TimeZone) -> String {
     let time = clock::timestamp(time).to_zoned(zone);
     time.strftime("%Y-%m-%d %H:%M (UTC%:z)").to_string()
 }
@@ -205,7 +206,7 @@ impl MailContent {
         config: &config::MailConfig,
         to: Address,
         id: u128,
-        time_ms: u64,
+        time_ms: WallMs,
     ) -> Result<Message, SendMailError> {
         let from = config.from.as_ref();
         let from = from.ok_or_else(|| SendMailError::permanent("mail.from is not set"))?;
@@ -218,7 +219,7 @@ impl MailContent {
             .from(from)
             .to(to_ascii_address(to).into())
             .subject(self.subject)
-            .date(UNIX_EPOCH + Duration::from_millis(time_ms))
+            .date(UNIX_EPOCH + Duration::from_millis(time_ms.as_millis()))
             .message_id(Some(id))
             .raw_header(HeaderValue::new(
                 auto_submitted,
@@ -292,8 +293,8 @@ mod tests {
         ]);
         let renderer = PageRenderer::build(&config.web, "/cas").unwrap();
         let notice = notification(MfaEvent::RecoveryCodeUsed { remaining: 3 }, "", &[]);
-        let content = render(&renderer, &[], &config, &notice, 0);
-        let zone = format_time(0, TimeZone::system());
+        let content = render(&renderer, &[], &config, &notice, WallMs::ZERO);
+        let zone = format_time(WallMs::ZERO, TimeZone::system());
         let expected = format!(
             "A recovery code was used for your account.\nCodes left: 3.\n\n\
              Account: janeBcc: all\nTime: {zone}\n\
@@ -305,7 +306,10 @@ mod tests {
         );
         assert_eq!(content.body, expected);
         let berlin = TimeZone::get("Europe/Berlin").unwrap();
-        assert_eq!(format_time(0, berlin), "1970-01-01 01:00 (UTC+01:00)");
+        assert_eq!(
+            format_time(WallMs::ZERO, berlin),
+            "1970-01-01 01:00 (UTC+01:00)"
+        );
     }
 
     #[test]
@@ -332,7 +336,7 @@ mod tests {
                     &languages,
                     &config,
                     &notification(event, "", &[]),
-                    0,
+                    WallMs::ZERO,
                 )
             });
             assert!(english.subject.len() > 10 && english.subject != german.subject);
@@ -368,7 +372,9 @@ mod tests {
                 body: "Text\n".to_owned(),
             };
             let to = format!("jane@{domain}").parse().unwrap();
-            let message = content.into_message(&settings, to, 7, 0).unwrap();
+            let message = content
+                .into_message(&settings, to, 7, WallMs::ZERO)
+                .unwrap();
             let envelope = message.envelope();
             assert_eq!(envelope.to()[0].to_string(), "jane@xn--mller-kva.example");
             let from = envelope.from().map(ToString::to_string);
@@ -392,7 +398,7 @@ mod tests {
         };
         let to = "jane@example.edu".parse().unwrap();
         let bytes = content
-            .into_message(&settings, to, 7, 0)
+            .into_message(&settings, to, 7, WallMs::ZERO)
             .unwrap()
             .formatted();
         let text = String::from_utf8(bytes).unwrap();

@@ -27,6 +27,7 @@ use castor_audit::{Audit, AuditAction, AuditEvent};
 use castor_authn::AuthenticatorChain;
 use castor_cluster::tickets::Tickets;
 use castor_config::LiveConfig;
+use castor_proto::time::WallMs;
 use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
@@ -274,7 +275,7 @@ impl Mailer {
         }
     }
 
-    async fn process(&self, notification: &mut MfaNotification, time_ms: u64) {
+    async fn process(&self, notification: &mut MfaNotification, time_ms: WallMs) {
         let Some(to) = self.find_address(notification).await else {
             return self.record_outcome(notification, "no_address", "no address is known");
         };
@@ -322,7 +323,7 @@ impl Mailer {
         &self,
         notification: &MfaNotification,
         to: Address,
-        time_ms: u64,
+        time_ms: WallMs,
     ) -> Result<Message, SendMailError> {
         let deps = &self.0.deps;
         let config = deps.config.load();

@@ -1,6 +1,5 @@
 //! Checks credentials, with the same throttle and the same audit events for the login form and for REST clients.
 
-use castor_proto::ids::WallMs;
 use zeroize::Zeroizing;
 
 use super::gate::{self, LoginStart};
@@ -14,6 +13,7 @@ use castor_authn::{
     AccountDetails, ActiveAccount, AuthnOutcome, AuthnRejection, ExpiryWarning,
     PasswordChangeOutcome, PasswordCredential, PasswordViolation, Throttled,
 };
+use castor_proto::time::TicketTime;
 use castor_user::{Account, AccountId, User};
 use castor_web::pages::AccountProblem;
 
@@ -97,8 +97,8 @@ async fn authenticate(
     credential: &PasswordCredential,
     attempt: ThrottleAttempt,
     service: Option<&str>,
-    started_at: WallMs,
-    revoked_at: WallMs,
+    started_at: TicketTime,
+    revoked_at: TicketTime,
 ) -> CredentialResult {
     let username = credential.username();
     context.audit(AuditAction::AuthenticationEventTriggered, None, "password");

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::{TicketId, Tst};
+use castor_proto::time::TicketTime;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
@@ -60,7 +60,7 @@ pub(super) enum PendingKind {
 #[derive(Default)]
 struct UserStates {
     /// The expiry of each ticket.
-    replicated: Quota<WallMs>,
+    replicated: Quota<TicketTime>,
     /// The id of each local state.
     local: Quota<String>,
 }
@@ -179,7 +179,7 @@ impl PendingKind {
 impl UserStates {
     /// Reserves quota for a new ticket. Consumed tickets are included, because they stay in memory
     /// until they expire.
-    fn reserve_ticket(&mut self, bytes: usize, validity: std::ops::Range<WallMs>) -> bool {
+    fn reserve_ticket(&mut self, bytes: usize, validity: std::ops::Range<TicketTime>) -> bool {
         self.replicated
             .0
             .retain(|(expiry, _)| *expiry > validity.start);
@@ -205,12 +205,12 @@ pub(super) async fn store_pending(
     kind: PendingKind,
     user: &str,
     text: String,
-    deadline: WallMs,
+    deadline: TicketTime,
 ) -> Result<String, TicketError> {
     let (pending, tickets) = (&sso.pending, &sso.tickets);
     let now = tickets.now();
     // Never zero, so that storing succeeds and the next request reports the expiry.
-    let lifetime_ms = deadline.saturating_sub(now).max(1_000);
+    let lifetime_ms = deadline.millis_since(now).max(1_000);
     let states = pending
         .users
         .entry_by_ref(user)

@@ -9,7 +9,6 @@ use std::time::Instant;
 use axum::body::Body;
 use axum::extract::{FromRequest, MatchedPath, Request};
 use axum::response::Response;
-use castor_proto::ids::WallMs;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
 use jiff::Timestamp;
 use tokio::runtime::Handle;
@@ -21,6 +20,7 @@ use super::in_flight::InFlightPermit;
 use castor_audit::{AuditAction, AuditEvent, RefusalDetails, RefusalReason};
 use castor_cluster::tickets::RetryMode;
 use castor_config::types::{AccessProtocol, Cidr};
+use castor_proto::time::{TicketTime, WallMs};
 use castor_server::Peer;
 use castor_services::RegisteredService;
 use castor_services::access::AccessRequest;
@@ -54,7 +54,7 @@ pub struct ClientInfo {
     /// When the request arrived.
     pub started: Instant,
     /// The arrival in ticket time. All rules are evaluated at this time.
-    pub arrived_at: WallMs,
+    pub arrived_at: TicketTime,
     /// Whether the browser uses TLS.
     pub https: bool,
     /// The language in the parameter `locale`.

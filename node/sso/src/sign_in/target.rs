@@ -7,12 +7,12 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_proto::ids::WallMs;
 
 use super::gate::{IssuedTicket, TicketDestination};
 use super::request::RequestContext;
 use crate::consents::ConsentRequest;
 use castor_audit::{AuditAction, RefusalDetails, RefusalReason};
+use castor_proto::time::TicketTime;
 use castor_services::RegisteredService;
 use castor_services::user_view::UserView;
 use castor_user::UserName;
@@ -74,7 +74,7 @@ pub trait ServiceResponder: Debug + Send + Sync {
         &self,
         _context: &RequestContext<'_>,
         _user: UserView<'_>,
-        _authenticated_at: WallMs,
+        _authenticated_at: TicketTime,
     ) -> Option<ConsentRequest> {
         None
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_proto::delta::ServiceKey;
-use castor_proto::ids::WallMs;
 use castor_proto::limits::MAX_VISITED_SERVICES;
+use castor_proto::time::TicketTime;
 use http::StatusCode;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
@@ -48,7 +48,7 @@ pub(super) struct LogoutJob {
     end: SessionEnd,
     /// Services to mark as settled after the next attempt, including those that the browser
     /// notifies or that need no request.
-    settled: Vec<(ServiceKey, WallMs)>,
+    settled: Vec<(ServiceKey, TicketTime)>,
     remaining: Vec<LogoutRecipient>,
     /// Services whose requests cannot be built yet.
     deferred: Vec<DeferredRecipient>,
@@ -243,7 +243,7 @@ impl LogoutJob {
     fn add_late_visits(&mut self) {
         let deps = &self.shared.deps;
         let visited = &self.end.visited;
-        let is_known = |key: &ServiceKey, stamp: WallMs| {
+        let is_known = |key: &ServiceKey, stamp: TicketTime| {
             let mut visited = visited.iter();
             visited.any(|(other, visit)| other == key && visit.stamp >= stamp)
         };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use castor_proto::delta::{ServiceKey, ServiceUse};
-use castor_proto::ids::WallMs;
+use castor_proto::time::TicketTime;
 
 use super::{LogoutChannel, LogoutMessage, NoLogoutMessage};
 use castor_outbound::NetworkScope;
@@ -21,7 +21,7 @@ const BUILT_IN_SCHEME: &str = "castor://";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LogoutRecipient {
     pub(super) key: ServiceKey,
-    pub(super) stamp: WallMs,
+    pub(super) stamp: TicketTime,
     pub(super) ticket: String,
     /// The user's name at the service.
     pub(super) user: Option<String>,
@@ -53,7 +53,7 @@ pub(super) struct LogoutPlan {
     pub(super) unreachable: Vec<LogoutRecipient>,
     /// Services that get no request, because they are disabled, no longer registered, or do not
     /// want one.
-    pub(super) skipped: Vec<(ServiceKey, WallMs)>,
+    pub(super) skipped: Vec<(ServiceKey, TicketTime)>,
     pub(super) deferred: Vec<DeferredRecipient>,
     /// Whether a service keeps its session because it cannot be notified.
     pub(super) has_undelivered: bool,
@@ -215,7 +215,7 @@ mod tests {
 
     fn visit(id: i64, url: &str) -> (ServiceKey, ServiceUse) {
         let usage = ServiceUse {
-            stamp: 7,
+            stamp: TicketTime::from_millis(7),
             ticket: format!("ST-{id}-abc"),
             url: url.to_owned(),
         };

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use castor_node::app::assembly::Assembly;
 use castor_proto::ticket::{Payload, Principal, Tgt, TicketId};
+use castor_proto::time::TicketTime;
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{Readiness, ReplicationHandle};
 use castor_replication::engine::NewReusableTicket;
@@ -285,7 +286,7 @@ impl AdminFixture {
 }
 
 /// Builds the session of user `number`. Each user has a different IP address.
-fn new_session(now: u64, number: usize) -> NewReusableTicket {
+fn new_session(now: TicketTime, number: usize) -> NewReusableTicket {
     NewReusableTicket {
         id: None,
         lifetime_ms: 8 * 3_600_000,

@@ -2,10 +2,11 @@
 
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::time::TicketTime;
 use castor_web::flow::FlowState;
 
 /// A time in the middle of the range, so that states of any age can be opened.
-const NOW: u64 = 1 << 40;
+const NOW: TicketTime = TicketTime::from_millis(1 << 40);
 
 /// Uses the bytes twice: as the text of the hidden field, and as plaintext that is sealed with the right keys.
 pub fn flow(bytes: &[u8]) {

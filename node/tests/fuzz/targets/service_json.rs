@@ -1,6 +1,7 @@
 //! Fuzzes service definitions: the lenient JSON parser, the YAML parser, and policy evaluation.
 
 use castor_proto::ticket::Principal;
+use castor_proto::time::{TicketTime, WallMs};
 use castor_services::access::AccessRequest;
 use castor_services::definition::{DefinitionReport, DefinitionStatus, RegisteredService};
 use castor_services::json::{self, JsonValue};
@@ -53,7 +54,7 @@ pub fn service_json(bytes: &[u8]) {
 fn check_policies(service: &RegisteredService, text: &str) {
     let headers = http::HeaderMap::new();
     let request = AccessRequest {
-        now: 1_800_000_000_000,
+        now: WallMs::from_millis(1_800_000_000_000),
         address: Some([10, 0, 0, 1].into()),
         headers: &headers,
     };
@@ -66,9 +67,9 @@ fn check_policies(service: &RegisteredService, text: &str) {
     let _ = service.proxy.allows("https://app.example.edu/pgt");
     let _ = service.participation.accepts(&SessionFacts {
         principal: &principal,
-        authenticated_at: 0,
-        last_used: 0,
-        now: request.now,
+        authenticated_at: TicketTime::ZERO,
+        last_used: TicketTime::ZERO,
+        now: request.now.to_ticket_time(0),
     });
     let released = service.release(&principal, "https://app.example.edu/x");
     for (name, values) in released.into_iter().flat_map(|r| r.attributes) {

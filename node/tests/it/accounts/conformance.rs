@@ -282,7 +282,7 @@ impl ConformanceSuite {
             .retain(|_, value| value.as_str() != Some(""));
         fixture.set_response("/a/userinfo", 200, userinfo);
         let redirect = fixture.redirect_to_idp(&mut user, "a", LOGIN).await;
-        let now = Clock::system().wall_ms() / 1000;
+        let now = Clock::system().wall_ms().as_secs();
         let claims = json!({ "sub": account.key, "name": account.name, "auth_time": now });
         let callback = fixture.approve_login("a", &redirect, &claims);
         if is_down {

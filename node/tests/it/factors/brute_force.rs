@@ -5,6 +5,7 @@ use castor_authn::throttle::ThrottleFilter;
 use castor_factors::recovery::RecoveryCode;
 use castor_factors::totp::STEP_SECONDS;
 use castor_factors::totp::TotpSecret;
+use castor_proto::time::WallMs;
 use castor_sso::factors::{CodeVerification, MfaRecord};
 use castor_user::UserName;
 use serde_json::Value;
@@ -87,7 +88,7 @@ async fn login_is_aborted_after_five_wrong_codes() {
     let cluster = start_cluster(&[]).await;
     let node = &cluster.nodes[0];
     let phone = enroll_totp(node, "casuser", "Phone").await;
-    let steps = node.tickets.date_now() / 1000 / STEP_SECONDS;
+    let steps = node.tickets.date_now().as_secs() / STEP_SECONDS;
     let stale_code = phone.secret.code(steps - 7).to_string();
     let mut jane = browser();
     let (mut page, login) = submit_password(&mut jane, node, "/cas/account", CASUSER).await;
@@ -165,7 +166,8 @@ async fn without_quorum_records_are_read_only_and_codes_unverified() {
     assert!(mfa_record(node, "casuser").enrollment_code.is_none());
     let mut jane = mfa_record(node, "casuser");
     let secret = TotpSecret::new(&node.sso.rng.bytes());
-    jane.totp.push(factors.new_totp("Phone", 0, &secret));
+    jane.totp
+        .push(factors.new_totp("Phone", WallMs::ZERO, &secret));
     assert_eq!(
         factors
             .verify_code(&jane, WRONG_CODE, "1")

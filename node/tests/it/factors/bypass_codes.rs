@@ -55,7 +55,7 @@ async fn bypass_code_is_reusable_but_cannot_change_factors() {
         );
     }
     let after = node.tickets.date_now();
-    assert!(after - before < BYPASS_CODE_LIFETIME_MS);
+    assert!(after.millis_since(before) < BYPASS_CODE_LIFETIME_MS);
     // TOTP still works.
     open_account_page(node, CASUSER, Some(&mut phone)).await;
     let operators = &node.operators;

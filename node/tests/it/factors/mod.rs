@@ -22,6 +22,7 @@ mod theme;
 mod without_quorum;
 
 use castor_factors::totp::{STEP_SECONDS, TotpSecret};
+use castor_proto::time::WallMs;
 use castor_sso::factors::MfaRecord;
 use castor_user::UserName;
 
@@ -69,7 +70,7 @@ impl TotpDevice {
     }
 
     pub(crate) fn next_code(&mut self) -> String {
-        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms().as_secs();
         self.last_step = (now / STEP_SECONDS).max(self.last_step + 1);
         self.secret.code(self.last_step).to_string()
     }
@@ -79,7 +80,7 @@ impl TotpDevice {
 pub(crate) async fn enroll_totp(node: &TestNode, user: &str, name: &str) -> TotpDevice {
     let factors = node.sso.factors.as_ref().unwrap();
     let secret = TotpSecret::new(&node.sso.rng.bytes());
-    let authenticator = factors.new_totp(name, 0, &secret);
+    let authenticator = factors.new_totp(name, WallMs::ZERO, &secret);
     let add = |record: &mut MfaRecord| record.add_totp(authenticator.clone()).is_ok();
     assert!(
         factors

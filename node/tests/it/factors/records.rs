@@ -2,6 +2,7 @@
 //! browsers.
 
 use castor_factors::webauthn::WebauthnCredential;
+use castor_proto::time::WallMs;
 use castor_sso::factors::kinds::key::SecurityKey;
 use castor_sso::factors::{MfaRecord, TrustedBrowser};
 use castor_user::UserName;
@@ -28,7 +29,7 @@ async fn add_security_key(node: &TestNode) -> WebauthnCredential {
         is_passkey: false,
         last_used: None,
         name: "Blue key".to_owned(),
-        since: 0,
+        since: WallMs::ZERO,
         credential: credential.clone(),
     };
     let add = |record: &mut MfaRecord| {
@@ -96,12 +97,12 @@ async fn password_change_removes_trusted_browsers() {
     let trusted = TrustedBrowser {
         digest: String::new(),
         name: String::new(),
-        since: 0,
-        until: u64::MAX,
+        since: WallMs::ZERO,
+        until: WallMs::MAX,
         factor: "mfa-webauthn".to_owned(),
     };
     let remember = |record: &mut MfaRecord| {
-        record.trust_browser(trusted.clone(), 1);
+        record.trust_browser(trusted.clone(), WallMs::from_millis(1));
         true
     };
     let factors = node.sso.factors.as_ref().unwrap();

@@ -93,7 +93,7 @@ async fn password_alone_cannot_enroll_after_reset() {
     let factors = node.sso.factors.as_ref().unwrap();
     let expire = |record: &mut MfaRecord| {
         let bypass_code = record.enrollment_code.as_mut().unwrap();
-        bypass_code.until -= ENROLLMENT_CODE_LIFETIME_MS + 1;
+        bypass_code.until = bypass_code.until - (ENROLLMENT_CODE_LIFETIME_MS + 1);
         true
     };
     factors

@@ -174,7 +174,7 @@ async fn service_can_shorten_but_not_extend_session_lifetime() {
             max_idle_secs,
         };
         let session = tickets.start_session(start).await.unwrap();
-        assert_eq!(session.hard_expiry - session.created, life_ms);
+        assert_eq!(session.hard_expiry.millis_since(session.created), life_ms);
         let entry = cluster.nodes[0].handle.find(&session.id).unwrap();
         assert_eq!(entry.body.idle_ms, idle_ms);
     }

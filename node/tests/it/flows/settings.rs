@@ -42,7 +42,7 @@ async fn running_node_applies_cluster_settings() {
     node.handle.store().visit(kind, &mut |entry| {
         let body = entry.body.as_ref().unwrap();
         let body = castor_proto::ticket::TicketBody::decode(body).unwrap();
-        lifetimes.push((body.hard_expiry - body.created) / 3_600_000);
+        lifetimes.push(body.hard_expiry.millis_since(body.created) / 3_600_000);
         true
     });
     lifetimes.sort_unstable();

@@ -68,7 +68,7 @@ async fn forced_authentication_starts_new_session() {
         cluster
             .wait_until("a millisecond has passed", clock_advanced)
             .await;
-        let started_at = handle.now();
+        let started_at = handle.wall_now();
         let response = browser.log_in(router, path).await;
         let ticket = response.ticket().unwrap();
         let service = path.split("service=").nth(1).unwrap();

@@ -5,6 +5,7 @@ use castor_cluster::documents::{
     DocumentChange, DocumentRestore, Precondition, SERVICE, list_revocations,
 };
 use castor_documents::{DocumentId, DocumentVersion, VersionStamp};
+use castor_proto::time::{TicketTime, WallMs};
 use serde_json::Value;
 
 use super::fixture::{GateFixture, TestService, proxy_service};
@@ -31,7 +32,7 @@ async fn start_with_lag(lag_ms: u64) -> GateFixture {
     fixture
 }
 
-fn is_revoked_everywhere(fixture: &GateFixture, service: &Value, issued_at: u64) -> bool {
+fn is_revoked_everywhere(fixture: &GateFixture, service: &Value, issued_at: TicketTime) -> bool {
     let id = service["id"].as_i64().unwrap();
     let mut nodes = fixture.nodes().iter();
     nodes.all(|node| node.sso.services.generations.has_ended(id, issued_at))
@@ -162,11 +163,11 @@ async fn moving_a_definition_into_a_file_revokes_nothing() {
 async fn restore_ignores_revocations_in_backup() {
     let fixture = GateFixture::start().await;
     let node = &fixture.nodes()[0];
-    let stamp = VersionStamp::after(None, 0, 1, node.handle.node());
+    let stamp = VersionStamp::after(None, 0, WallMs::from_millis(1), node.handle.node());
     let deleted =
         DocumentVersion::new(DocumentId::new(SERVICE, "4711"), stamp, None, "ada", None).unwrap();
     let restore = DocumentRestore {
-        versions: vec![deleted.with_revocation(u64::MAX).unwrap()],
+        versions: vec![deleted.with_revocation(TicketTime::MAX).unwrap()],
         ..DocumentRestore::default()
     };
     let documents = node.documents.as_ref().unwrap();

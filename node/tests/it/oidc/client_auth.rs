@@ -62,7 +62,7 @@ async fn wrong_secret_does_not_consume_code() {
 
 /// Signs a `private_key_jwt` assertion.
 fn client_assertion(fixture: &OidcFixture, jti: &str, audience: &str) -> String {
-    let now = fixture.cluster.nodes[0].tickets.date_now() / 1000;
+    let now = fixture.cluster.nodes[0].tickets.date_now().as_secs();
     let id = SIGNER.client_id;
     let claims = json!({
         "iss": id, "sub": id, "aud": audience, "jti": jti, "iat": now, "exp": now + 60,

@@ -1,6 +1,7 @@
 //! Tests the client credentials grant.
 
 use axum::http::StatusCode;
+use castor_proto::time::WallMs;
 use castor_services::RegisteredService;
 use serde_json::{Value, json};
 
@@ -116,7 +117,7 @@ async fn token_of_expired_or_deleted_client_is_inactive() {
     let services = &fixture.cluster.nodes[0].sso.services;
     let before = services.snapshot();
     let mut expired = RegisteredService::clone(&services.client(ROBOT.client_id).unwrap());
-    expired.expires = Some(1);
+    expired.expires = Some(WallMs::from_millis(1));
     services.replace(before.with_definition(expired.into()));
     assert_eq!(fixture.introspect(token).await, inactive());
     let response = fixture.request_client_token(ROBOT, "").await;

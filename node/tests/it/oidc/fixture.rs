@@ -369,8 +369,8 @@ impl OidcFixture {
     /// Waits until new tokens have different timestamps.
     pub(super) async fn wait_for_next_second(&self) {
         let tickets = &self.cluster.nodes[0].tickets;
-        let before = tickets.date_now() / 1000;
-        let is_later = || tickets.date_now() / 1000 > before;
+        let before = tickets.date_now().as_secs();
+        let is_later = || tickets.date_now().as_secs() > before;
         self.cluster.wait_until("the next second", is_later).await;
     }
 }

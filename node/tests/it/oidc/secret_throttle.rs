@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use castor_authn::throttle::{ThrottleFilter, ThrottleScope};
+use castor_proto::time::TicketTime;
 
 use super::fixture::{
     OidcFixture, ROBOT, TOKEN_ENDPOINT, WIKI, assert_oauth_error, client_definitions,
@@ -46,7 +47,7 @@ async fn guesses_are_throttled_per_address_and_client() {
     let is_replicated = || {
         store(1)
             .failures()
-            .tally_all(0)
+            .tally_all(TicketTime::ZERO)
             .values()
             .any(|t| t.failures == 10)
     };

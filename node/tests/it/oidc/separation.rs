@@ -332,7 +332,7 @@ impl SourcedAccount {
         let setup = submit(&mut user, node, &page, "app", &[]).await;
         let secret =
             TotpSecret::from_base32(between(&setup.body, NEW_SECRET, "<").unwrap()).unwrap();
-        let step = Clock::system().wall_ms() / 1000 / STEP_SECONDS;
+        let step = Clock::system().wall_ms().as_secs() / STEP_SECONDS;
         let code = secret.code(step).to_string();
         let fields = [
             ("sealed", hidden_field(&setup, "<form", "sealed")),

@@ -302,7 +302,7 @@ async fn remember_me_extends_session_and_is_reported_to_services() {
     let mut lifetimes = Vec::new();
     a.handle.store().visit(TicketKind::Tgt, &mut |entry| {
         let body = TicketBody::decode(entry.body.as_ref().unwrap()).unwrap();
-        lifetimes.push((body.hard_expiry - body.created, body.idle_ms));
+        lifetimes.push((body.hard_expiry.millis_since(body.created), body.idle_ms));
         true
     });
     lifetimes.sort_unstable();

@@ -1,5 +1,7 @@
 //! Tests that after too many failures, form and REST logins get 423 on every node.
 
+use castor_proto::time::TicketTime;
+
 use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 
 const CLIENT_ADDRESS: &str = "192.0.2.7:50000";
@@ -49,7 +51,11 @@ async fn rest_login(
 /// Waits until a node's user and address counters add up to `failures`.
 async fn wait_for_failures(cluster: &TestCluster, node: usize, failures: u64) {
     let total = || {
-        let all = cluster.nodes[node].handle.store().failures().tally_all(0);
+        let all = cluster.nodes[node]
+            .handle
+            .store()
+            .failures()
+            .tally_all(TicketTime::ZERO);
         all.values().map(|tally| tally.failures).sum::<u64>()
     };
     cluster

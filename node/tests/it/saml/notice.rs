@@ -1,5 +1,6 @@
 //! Tests the notice that users see before attributes are released to an SP.
 
+use castor_proto::time::WallMs;
 use castor_saml::message::AuthnRequest;
 use castor_saml::namespace::ASSERTION;
 use castor_user::{AccountId, UserName};
@@ -135,7 +136,7 @@ async fn notice_is_shown_once_and_again_when_release_grows() {
         stored[0].attributes.iter().eq(["mail", "memberOf"]),
         "{stored:?}"
     );
-    assert!(stored[0].granted_at > 0 && !format!("{stored:?}").contains("casuser@"));
+    assert!(stored[0].granted_at > WallMs::ZERO && !format!("{stored:?}").contains("casuser@"));
 
     let persistent = AuthnRequest {
         name_id_format: Some(PERSISTENT.to_owned()),

@@ -92,7 +92,7 @@ async fn local_enrollment_after_unmet_acr_needs_fresh_login() {
     let plain = browser.get(fixture.router(0), &unmet).await;
     assert_eq!(redirect_param(&plain, "acr_values"), None);
 
-    let now = Clock::system().wall_ms() / 1000;
+    let now = Clock::system().wall_ms().as_secs();
     let old = fixture.approve_login("a", &plain, &json!({ "auth_time": now - 3600 }));
     let forced = browser.get(fixture.router(0), &old).await;
     assert_eq!(redirect_param(&forced, "prompt").as_deref(), Some("login"));
@@ -129,7 +129,7 @@ async fn amr_claim_can_satisfy_mfa() {
 #[tokio::test]
 async fn stale_mfa_forces_reauthentication() {
     let fixture = start_fixture(EXTERNAL_USERS).await;
-    let yesterday = Clock::system().wall_ms() / 1000 - 86_400;
+    let yesterday = Clock::system().wall_ms().as_secs() - 86_400;
     let claims = json!({ "acr": "gold", "auth_time": yesterday });
     let redirect = fixture
         .log_in(&mut Browser::new(), ("a", &login_for("vault")), claims)

@@ -180,7 +180,7 @@ impl UpstreamFixture {
     /// Signs a token of the IdP `name`. `claims` overrides the defaults, and `null` removes a
     /// claim.
     pub(crate) fn sign_token(&self, name: &str, kind: JwtKind, claims: &Value) -> String {
-        let now = Clock::system().wall_ms() / 1000;
+        let now = Clock::system().wall_ms().as_secs();
         let mut all = json!({
             "iss": format!("{}/{name}", self.url), "aud": "castor", "iat": now, "exp": now + 60, "sub": "4711",
         });

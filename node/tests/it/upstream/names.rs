@@ -177,7 +177,7 @@ async fn idp_grants_roles_only_with_grants_rights() {
         let redirect = browser
             .get(fixture.router(0), &find_link(&form, "Continue with a"))
             .await;
-        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms().as_secs();
         let claims = json!({ "upn": "jdoe7@example.edu", "groups": ["admins"], "auth_time": now });
         let response = browser
             .get(

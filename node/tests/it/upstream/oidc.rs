@@ -406,7 +406,7 @@ async fn idp_error_text_is_escaped() {
 #[tokio::test]
 async fn forced_authentication_is_requested_and_verified() {
     let fixture = UpstreamFixture::with_idps(&[oidc_idp("a", EXTERNAL_USERS)]).await;
-    let now = Clock::system().wall_ms() / 1000;
+    let now = Clock::system().wall_ms().as_secs();
     let (renew, payroll) = (format!("{LOGIN}&renew=true"), login_for("payroll"));
     for login in [&renew, &payroll] {
         let redirect = fixture

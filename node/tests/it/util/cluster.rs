@@ -19,6 +19,7 @@ use castor_ops::metrics::Metrics;
 use castor_preflight::NodeInputs;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
+use castor_proto::time::WallMs;
 use castor_proto::voters::{VoterList, VoterRecord};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, EventLoopParts, NetEvent, Readiness, ReplicationHandle};
@@ -138,7 +139,7 @@ impl TestNode {
             let setting = ClusterSetting {
                 value: (*value).to_owned(),
                 changed_by: "ada".to_owned(),
-                changed_at: 0,
+                changed_at: WallMs::ZERO,
             };
             ((*key).to_owned(), setting)
         });

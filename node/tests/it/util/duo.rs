@@ -141,7 +141,7 @@ impl MockDuo {
 
     /// Approves `request`, which a test may have modified.
     pub(crate) fn allow_request(&self, request: &Value) -> String {
-        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms().as_secs();
         let claims = json!({
             "iss": format!("https://{}/oauth/v1/token", self.host), "aud": CLIENT_ID, "iat": now, "exp": now + 300,
             "preferred_username": request["duo_uname"], "nonce": request["nonce"],

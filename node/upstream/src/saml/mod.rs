@@ -342,7 +342,10 @@ fn status_error(status: &SamlStatus, request: &UpstreamRequest, now: Timestamp) 
     let failure = cause.with_detail(format!("the IdP returned {code}: {message}"));
     UpstreamError {
         may_be_timeout: cause == UpstreamErrorKind::Refused
-            && may_be_timeout(status, unix_millis(now).saturating_sub(request.started_at)),
+            && may_be_timeout(
+                status,
+                castor_util::clock::from_timestamp(now).millis_since(request.started_at),
+            ),
         ..failure.with_display_text(message)
     }
 }

@@ -9,6 +9,7 @@
 use std::mem::take;
 
 use castor_proto::ticket::{Principal, SessionOwner, Tgt, TicketKey};
+use castor_proto::time::WallMs;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::attributes::{Attribute, Attributes};
@@ -55,7 +56,7 @@ const HOOK_ATTRIBUTE: &str = "castor:hook-attribute=";
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct StoredUpstream {
-    proved_at: Option<u64>,
+    proved_at: Option<WallMs>,
     is_fresh: bool,
     has_account: bool,
     /// The attributes that came from the IdP, or that it withheld.

@@ -1,5 +1,7 @@
 //! Tests that the stored form matches release 0.2, and that no attribute can become a login fact.
 
+use castor_proto::time::TicketTime;
+
 use super::*;
 use crate::{Account, FactorProof, attributes};
 
@@ -36,7 +38,7 @@ fn upstream_user() -> User {
     let mut user = jane(&[("mail", &["old"])]);
     user.login.method = LoginMethod::Upstream(Box::new(UpstreamLogin {
         provider: "entra".to_owned(),
-        authenticated_at: Some(3),
+        authenticated_at: Some(WallMs::from_millis(3)),
         has_account: true,
         logout_state: "sealed".to_owned(),
         aliases: vec!["sid".to_owned()],
@@ -55,8 +57,12 @@ fn factors_keep_their_stored_form() {
     let mut user = jane(&[]);
     let factor = ("authnContextClass", &["mfa-gauth"][..]);
     let trusted = ("isFromTrustedMultifactorAuthentication", &["true"][..]);
-    user.login
-        .set_factor("mfa-gauth", FactorProof::BypassCode { expires_at: 7 });
+    user.login.set_factor(
+        "mfa-gauth",
+        FactorProof::BypassCode {
+            expires_at: WallMs::from_millis(7),
+        },
+    );
     assert_stored_as(&user, &[factor, trusted, ("castorDayPass", &["7"])]);
     assert_eq!(
         user.login.to_attributes(),
@@ -66,7 +72,7 @@ fn factors_keep_their_stored_form() {
 
     user.login
         .set_factor("mfa-gauth", FactorProof::TrustedBrowser);
-    user.login.set_factor_time(5);
+    user.login.set_factor_time(TicketTime::from_millis(5));
     user.login.method = LoginMethod::Passkey { is_expired: false };
     assert_stored_as(
         &user,
@@ -80,7 +86,7 @@ fn factors_keep_their_stored_form() {
     assert!(!user.login.has_verified_factor());
 
     user.login.method = LoginMethod::Passkey { is_expired: true };
-    user.login.add_duo_waiver(3, 10);
+    user.login.add_duo_waiver(3, TicketTime::from_millis(10));
     user.login.is_mfa_exempt = true;
     user.login.account_id = AccountId::NotSupported;
     assert_stored_as(
@@ -169,11 +175,14 @@ fn no_origin_can_add_a_reserved_name() {
 #[test]
 fn duo_waiver_is_not_a_factor_and_expires() {
     let mut login = LoginFacts::default();
-    login.add_duo_waiver(1, 10);
-    login.add_duo_waiver(2, 20);
+    login.add_duo_waiver(1, TicketTime::from_millis(10));
+    login.add_duo_waiver(2, TicketTime::from_millis(20));
     assert!(login.has_duo_waiver(1) && !login.has_duo_waiver(3) && login.factor_proof().is_none());
-    login.expire_duo_waivers(15);
-    assert_eq!(login.duo_waivers().collect::<Vec<_>>(), [(2, 20)]);
+    login.expire_duo_waivers(TicketTime::from_millis(15));
+    assert_eq!(
+        login.duo_waivers().collect::<Vec<_>>(),
+        [(2, TicketTime::from_millis(20))]
+    );
 }
 
 #[test]

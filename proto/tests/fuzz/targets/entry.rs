@@ -3,6 +3,7 @@
 use castor_proto::codec;
 use castor_proto::delta::Entry;
 use castor_proto::limits::MAX_DECODE_BYTES;
+use castor_proto::time::TicketTime;
 
 /// The first byte gives the start of the second entry, in sixteenths of the remaining input.
 pub fn entry(bytes: &[u8]) {
@@ -20,7 +21,8 @@ pub fn entry(bytes: &[u8]) {
     }
     let if_valid = |entry: Option<Entry>| entry.filter(Entry::is_valid);
     let Some(first) = if_valid(first) else { return };
-    let second = if_valid(second).unwrap_or_else(|| Entry::bottom(first.key, first.kind, 1));
+    let second = if_valid(second)
+        .unwrap_or_else(|| Entry::bottom(first.key, first.kind, TicketTime::from_millis(1)));
     assert_join_laws(
         &first,
         &Entry {

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use castor_proto::ids::TicketTime;
+use castor_proto::time::TicketTime;
 
 use crate::anti_entropy::recent::XorSpan;
 
@@ -27,11 +27,11 @@ const SLOTS_PER_BUCKET: u32 = (BUCKET_MS / SLOT_MS) as u32;
 const SLOTTED_BUCKETS: u32 = 2;
 
 pub(crate) fn bucket_of(hard_expiry: TicketTime) -> u32 {
-    u32::try_from(hard_expiry / BUCKET_MS).unwrap_or(u32::MAX)
+    u32::try_from(hard_expiry.as_millis() / BUCKET_MS).unwrap_or(u32::MAX)
 }
 
 fn slot_of(hard_expiry: TicketTime) -> u32 {
-    u32::try_from(hard_expiry / SLOT_MS).unwrap_or(u32::MAX)
+    u32::try_from(hard_expiry.as_millis() / SLOT_MS).unwrap_or(u32::MAX)
 }
 
 /// Tickets that expire before this slot are ignored.

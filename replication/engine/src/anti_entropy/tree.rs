@@ -1,7 +1,8 @@
 //! This node's hash tree at one moment. Expired tickets are left out of it, so reading it needs the clock.
 
-use castor_proto::ids::{Member, TicketTime};
+use castor_proto::ids::Member;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 
 use crate::anti_entropy::digests::{CandidateCutoffs, Cutoff, bucket_of};
 use crate::clock::ticket_time::TicketClock;

@@ -9,7 +9,8 @@
 
 use std::collections::BTreeMap;
 
-use castor_proto::ids::{NodeName, TicketTime};
+use castor_proto::ids::NodeName;
+use castor_proto::time::TicketTime;
 
 use crate::clock::wall_time;
 use crate::clock::wall_time::HostClockSurvey;
@@ -65,12 +66,12 @@ pub(crate) struct TicketClock {
 impl TicketClock {
     /// `previous_base` is the base of an earlier engine in this process.
     pub(crate) fn new(now: Now, tolerance_ms: u64, previous_base: Option<i64>) -> Self {
-        let base = previous_base.unwrap_or(now.wall as i64 - (now.mono / 1_000) as i64);
+        let base = previous_base.unwrap_or(now.wall.as_millis() as i64 - (now.mono / 1_000) as i64);
         let mut clock = Self {
             base,
             tolerance_ms,
             agreed: false,
-            since: 0,
+            since: TicketTime::ZERO,
             offsets: BTreeMap::new(),
             outvoted: false,
             losing_since: None,
@@ -80,7 +81,7 @@ impl TicketClock {
     }
 
     pub(crate) fn ticket_time(&self, now: Now) -> TicketTime {
-        (now.mono / 1_000).saturating_add_signed(self.base)
+        TicketTime::from_millis((now.mono / 1_000).saturating_add_signed(self.base))
     }
 
     /// Returns ticket time minus monotonic time in milliseconds, from which readers compute ticket
@@ -111,7 +112,7 @@ impl TicketClock {
         rtt: u64,
         now: Now,
     ) {
-        let min_offset = peer_time as i64 - self.ticket_time(now) as i64;
+        let min_offset = peer_time.signed_millis_since(self.ticket_time(now));
         let rtt_ms = (rtt / 1_000) as i64;
         let offset = if rtt <= MAX_RTT {
             min_offset + rtt_ms / 2
@@ -218,9 +219,10 @@ impl TicketClock {
     /// Returns whether one of the other `times` takes precedence. `own_nodes` is the number of
     /// nodes that share this node's time.
     fn should_yield(&mut self, times: &[PeerTime], own_nodes: usize, now: Now) -> bool {
-        let ticket_time = self.ticket_time(now) as i64;
-        let age_of =
-            |(offset, since): &PeerTime| since.map(|since| ticket_time + offset - since as i64);
+        let ticket_time = self.ticket_time(now);
+        let age_of = |(offset, since): &PeerTime| {
+            since.map(|since| ticket_time.signed_millis_since(since) + offset)
+        };
         let near = |a: i64, b: i64| a.abs_diff(b) <= self.tolerance_ms;
         let count_near = |time: i64| {
             times
@@ -228,7 +230,8 @@ impl TicketClock {
                 .filter(|(offset, _)| near(*offset, time))
                 .count()
         };
-        let (nodes, age) = (own_nodes + count_near(0), ticket_time - self.since as i64);
+        let nodes = own_nodes + count_near(0);
+        let age = ticket_time.signed_millis_since(self.since);
         let others = || times.iter().filter(|(offset, _)| !near(*offset, 0));
         let outvoted = others().any(|peer| count_near(peer.0) > nodes);
         let outlasted = others().any(|peer| {
@@ -336,7 +339,7 @@ impl Engine {
         });
         let present = self.peers.iter().filter(|peer| peer.is_present());
         HostClockSurvey {
-            host: self.now.wall as i64 - self.ticket_time() as i64,
+            host: self.now.wall.offset_from(self.ticket_time()),
             is_voter: is_voter(&self.config.me.node),
             peers: peers.collect(),
             silent: present.count() - published.len(),
@@ -377,6 +380,8 @@ pub(crate) fn upper_median(mut values: Vec<i64>) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use castor_proto::time::WallMs;
+
     use super::*;
 
     /// Otherwise the node would seem to be ahead by half of its pause, and all others would follow it.
@@ -384,7 +389,7 @@ mod tests {
     fn peer_responding_after_pause_is_not_ahead() {
         let now = Now {
             mono: 100_000 * MS,
-            wall: 1_800_000_000_000,
+            wall: WallMs::from_millis(1_800_000_000_000),
         };
         let mut clock = TicketClock::new(now, 2_000, None);
         let peer = NodeName::parse("n1").unwrap();

@@ -4,7 +4,7 @@
 //! Tickets do not depend on wall time, so it may follow any clock step. TOTP codes do (rule 23), so
 //! a voter does not vote until enough hosts have confirmed its wall time.
 
-use castor_proto::ids::TicketTime;
+use castor_proto::time::TicketTime;
 
 use crate::config::{MS, Micros};
 
@@ -293,7 +293,7 @@ mod tests {
 
     fn host_clock(ahead_ms: i64) -> HostClock {
         HostClock {
-            since: 1,
+            since: TicketTime::from_millis(1),
             ahead_ms,
             wall_offset: WallOffset::default(),
         }
@@ -314,19 +314,30 @@ mod tests {
     fn follows_step_made_by_majority() {
         let mut alone = WallClock::new(2_000, 0);
         assert!(matches!(
-            alone.update(&survey(HOUR, &[]), 7, 1),
+            alone.update(&survey(HOUR, &[]), TicketTime::from_millis(7), 1),
             Some(WallClockEvent::Stepped(HOUR))
         ));
         let mut wall = WallClock::new(2_000, 0);
         for peers in [&[0][..], &[0, 0], &[0, HOUR, 0, 0]] {
             let peers: Vec<_> = peers.iter().copied().map(host_clock).collect();
-            assert!(wall.update(&survey(HOUR, &peers), 7, 1).is_none());
+            assert!(
+                wall.update(&survey(HOUR, &peers), TicketTime::from_millis(7), 1)
+                    .is_none()
+            );
             assert_eq!(wall.offset(), WallOffset::default());
         }
         // This host's clock is the last to be set.
-        wall.update(&survey(0, &[host_clock(HOUR), host_clock(HOUR + 3)]), 7, 1);
+        wall.update(
+            &survey(0, &[host_clock(HOUR), host_clock(HOUR + 3)]),
+            TicketTime::from_millis(7),
+            1,
+        );
         assert!(wall.offset().ahead_ms == HOUR && !wall.is_host_in_sync());
-        wall.update(&survey(HOUR, &[host_clock(HOUR)]), 8, 1);
+        wall.update(
+            &survey(HOUR, &[host_clock(HOUR)]),
+            TicketTime::from_millis(8),
+            1,
+        );
         assert!(wall.offset().ahead_ms == HOUR && wall.is_host_in_sync());
     }
 
@@ -341,18 +352,22 @@ mod tests {
             400 * 24 * HOUR,
         ] {
             let mut wall = WallClock::new(2_000, skew);
-            wall.update(&survey(skew, &[host_clock(0)]), 7, 1);
+            wall.update(
+                &survey(skew, &[host_clock(0)]),
+                TicketTime::from_millis(7),
+                1,
+            );
             assert_eq!(wall.offset().ahead_ms, skew, "nobody can say who is right");
             assert!(!wall.is_confirmed() && !wall.is_host_in_sync());
             let others = [host_clock(0), host_clock(5)];
-            let event = wall.update(&survey(skew, &others), 7, 1);
+            let event = wall.update(&survey(skew, &others), TicketTime::from_millis(7), 1);
             assert!(matches!(event, Some(WallClockEvent::Stepped(_))));
             assert!(wall.offset().ahead_ms.abs() <= 5 && wall.is_confirmed());
             // The others leave one after the other. The clock is set only then.
-            wall.update(&survey(skew, &others[..1]), 7, 1);
-            wall.update(&survey(skew, &[]), 7, 1);
+            wall.update(&survey(skew, &others[..1]), TicketTime::from_millis(7), 1);
+            wall.update(&survey(skew, &[]), TicketTime::from_millis(7), 1);
             assert!(wall.offset().ahead_ms.abs() <= 5 && !wall.is_host_in_sync());
-            wall.update(&survey(HOUR / 2, &[]), 7, 1);
+            wall.update(&survey(HOUR / 2, &[]), TicketTime::from_millis(7), 1);
             assert!(wall.offset().ahead_ms == HOUR / 2 && wall.is_host_in_sync());
         }
     }
@@ -366,7 +381,7 @@ mod tests {
             ..survey(host, &[])
         };
         let chosen_offset = |mut wall: WallClock, clocks: &HostClockSurvey| {
-            wall.update(clocks, 7, 1);
+            wall.update(clocks, TicketTime::from_millis(7), 1);
             assert!(wall.is_confirmed() && !wall.is_host_in_sync());
             wall.offset().ahead_ms
         };
@@ -397,7 +412,11 @@ mod tests {
                     let mut peers = published.clone();
                     peers.remove(i);
                     let clocks = survey(step + *skew, &peers);
-                    wall.update(&clocks, 1_000 + round + i as u64, 1);
+                    wall.update(
+                        &clocks,
+                        TicketTime::from_millis(1_000 + round + i as u64),
+                        1,
+                    );
                 }
             }
             let [first, others @ ..] = &nodes;
@@ -411,7 +430,7 @@ mod tests {
         let mut wall = WallClock::new(2_000, 0);
         let reported = (0..40u64).filter(|second| {
             let clocks = survey(-HOUR, &[host_clock(0), host_clock(0)]);
-            let event = wall.update(&clocks, 7, second * 1_000 * MS);
+            let event = wall.update(&clocks, TicketTime::from_millis(7), second * 1_000 * MS);
             matches!(event, Some(WallClockEvent::HostSkewed(_)))
         });
         assert_eq!(reported.collect::<Vec<_>>(), [10]);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use crate::store::apply::MAX_TICKET_LIFETIME_MS;
 use crate::{EngineEvent, stats};
-use castor_proto::ids::{ClaimId, Member, TicketTime};
+use castor_proto::ids::{ClaimId, Member};
 use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use crate::consensus::single_use::SingleUseBody;
 use crate::{Engine, ProtocolViolation};

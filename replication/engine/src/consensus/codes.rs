@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use crate::Config;
 use castor_proto::fields::Fields;
-use castor_proto::ids::{ClaimId, Incarnation, Member, NodeName, TicketTime, WallMs};
+use castor_proto::ids::{ClaimId, Incarnation, Member, NodeName};
 use castor_proto::limits::MAX_VIEW_SIZE;
 use castor_proto::message::{VoteRefusal, VoteRequest};
 use castor_proto::ticket::{
     IdKeys, IdParts, Payload, TicketBody, TicketId, TicketKey, TicketKind, Tst, random_part,
 };
+use castor_proto::time::{TicketTime, WallMs};
 
 use crate::consensus::single_use::{
     Code, OneTimeToken, SingleUseBody, SingleUseTicket, Value, is_after,
@@ -22,6 +23,10 @@ use crate::{ClaimOutcome, Engine, Reply};
 
 /// Precedes the digest in the subject of a value's ticket. A code's subject is only the digest.
 const VALUE_PREFIX: &str = "value ";
+
+/// A token's encoded ticket holds wall time in its time fields, so that the bytes do not depend on
+/// a node's wall offset.
+const ENCODED_OFFSET_MS: i64 = 0;
 
 /// The nodes that vote on a one-time token.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +56,7 @@ impl OneTimeToken {
     pub(crate) fn validity(self, step_ms: u64) -> (WallMs, WallMs) {
         match self {
             Self::Code(code) => {
-                let start = code.step.saturating_mul(step_ms);
+                let start = WallMs::from_millis(code.step.saturating_mul(step_ms));
                 (start, start.saturating_add(2 * step_ms))
             }
             Self::Value(value) => (value.since, value.until),
@@ -74,12 +79,12 @@ impl OneTimeToken {
         Some(match subject.strip_prefix(VALUE_PREFIX) {
             Some(encoded) => Self::Value(Value {
                 of: digest(encoded)?,
-                since: body.created,
-                until: body.hard_expiry,
+                since: body.created.to_wall_time(ENCODED_OFFSET_MS),
+                until: body.hard_expiry.to_wall_time(ENCODED_OFFSET_MS),
             }),
             None => Self::Code(Code {
                 of: digest(subject)?,
-                step: body.created / step_ms,
+                step: body.created.as_millis() / step_ms,
             }),
         })
     }
@@ -99,9 +104,9 @@ impl OneTimeToken {
             OneTimeToken::Value(value) => {
                 hasher.update(b"value used once");
                 hasher.update(&value.of.to_le_bytes());
-                hasher.update(&value.since.to_le_bytes());
-                hasher.update(&value.until.to_le_bytes());
-                value.since / config.step_ms
+                hasher.update(&value.since.as_millis().to_le_bytes());
+                hasher.update(&value.until.as_millis().to_le_bytes());
+                value.since.as_millis() / config.step_ms
             }
         };
         for member in view {
@@ -158,8 +163,8 @@ impl Engine {
         let view = Some(acceptors.view(&self.config)).filter(|view| view.len() <= MAX_VIEW_SIZE)?;
         let mut ticket = SingleUseBody::encode(TicketBody {
             id: token.ticket_id(&self.config, &view),
-            created: start,
-            hard_expiry: end,
+            created: start.to_ticket_time(ENCODED_OFFSET_MS),
+            hard_expiry: end.to_ticket_time(ENCODED_OFFSET_MS),
             idle_ms: 0,
             ancestors: Vec::new(),
             view,
@@ -176,7 +181,7 @@ impl Engine {
         }
         let body = Arc::make_mut(&mut ticket.body);
         let ahead_ms = self.wall_clock.offset().ahead_ms;
-        body.hard_expiry = end.saturating_add_signed(-ahead_ms);
+        body.hard_expiry = end.to_ticket_time(ahead_ms);
         for member in body.view.iter_mut().filter(|_| ticket.by_voters) {
             if member.node == self.config.me.node {
                 member.clone_from(&self.config.me);
@@ -217,11 +222,11 @@ impl Engine {
     /// plus one.
     fn latest_step(&self, time: TicketTime) -> u64 {
         let latest = self.wall_time_at(time) + 3 * self.config.tolerance_ms;
-        latest / self.config.step_ms + 1
+        latest.as_millis() / self.config.step_ms + 1
     }
 
     fn wall_time_at(&self, time: TicketTime) -> WallMs {
-        time.saturating_add_signed(self.wall_clock.offset().ahead_ms)
+        time.to_wall_time(self.wall_clock.offset().ahead_ms)
     }
 
     pub(crate) fn wall_time(&self) -> WallMs {
@@ -232,7 +237,7 @@ impl Engine {
     /// a voter.
     pub(crate) fn voting_delay_ms(&self) -> Option<u64> {
         let is_voter = self.config.voters.contains(&self.config.me.node);
-        let current = self.wall_time() / self.config.step_ms;
+        let current = self.wall_time().as_millis() / self.config.step_ms;
         let limits = [self.horizon(), self.single_use.deleted_votes().0];
         let limit = limits
             .into_iter()
@@ -244,8 +249,8 @@ impl Engine {
             // Estimate as if both conditions were met now.
             self.latest_step(self.ticket_time()) + 1
         };
-        let start = first_step.saturating_mul(self.config.step_ms);
-        is_voter.then(|| start.saturating_sub(self.wall_time()))
+        let start = WallMs::from_millis(first_step.saturating_mul(self.config.step_ms));
+        is_voter.then(|| start.millis_since(self.wall_time()))
     }
 
     /// Returns why this node refuses to vote on a token's ticket, if it does (rules 23, 41 and 42).
@@ -257,8 +262,8 @@ impl Engine {
         let token = ticket.token?;
         let (now, tolerance_ms) = (self.wall_time(), self.config.tolerance_ms);
         let (start, end) = token.validity(self.config.step_ms);
-        let step = start / self.config.step_ms;
-        let latest = (now + tolerance_ms) / self.config.step_ms + 1;
+        let step = start.as_millis() / self.config.step_ms;
+        let latest = (now + tolerance_ms).as_millis() / self.config.step_ms + 1;
         let has_time = self.clock.is_synchronized() && self.wall_clock.is_confirmed();
         // An earlier process cannot have voted on a ticket that names this incarnation.
         let knows_votes = !ticket.by_voters || (has_time && self.votes.covers(step));
@@ -274,7 +279,7 @@ impl Engine {
         let is_stale = match token {
             OneTimeToken::Code(code) => (1..=2).any(|steps| self.is_later_code_used(code, steps)),
             OneTimeToken::Value(value) => {
-                let lifetime_ms = value.until.saturating_sub(value.since);
+                let lifetime_ms = value.until.millis_since(value.since);
                 lifetime_ms > Value::MAX_LIFETIME_MS
                     || !self.single_use.remembers_value(value.until)
             }

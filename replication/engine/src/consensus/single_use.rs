@@ -8,10 +8,11 @@ use std::sync::Arc;
 use crate::StoreGauges;
 use crate::store::expiry::ExpiryIndex;
 use castor_proto::delta::Entry;
-use castor_proto::ids::{Ballot, ClaimId, Member, TicketTime, WallMs};
+use castor_proto::ids::{Ballot, ClaimId, Member};
 use castor_proto::limits;
 use castor_proto::message::{Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{TicketBody, TicketKey, TicketKind};
+use castor_proto::time::{TicketTime, WallMs};
 
 use crate::store::keymap::KeyMap;
 
@@ -272,7 +273,7 @@ impl SingleUseTickets {
             return Vote::Refused(VoteRefusal::UnknownBody);
         };
         if let Some((claim, decided_at)) = state.decided {
-            return Vote::Decided(claim, now.saturating_sub(decided_at));
+            return Vote::Decided(claim, now.millis_since(decided_at));
         }
         let Some(ticket) = &state.body else {
             return Vote::Refused(VoteRefusal::UnknownBody);
@@ -361,13 +362,13 @@ impl SingleUseTickets {
         })
     }
 
-    pub(crate) fn schedule_expiry(&mut self, key: TicketKey, hard_expiry: u64) {
+    pub(crate) fn schedule_expiry(&mut self, key: TicketKey, hard_expiry: TicketTime) {
         let end = self.deletion_time(hard_expiry);
         self.expiry.schedule(key, end);
     }
 
     /// When a service or proxy ticket may be deleted: later than any member may vote on it (rule 10).
-    fn deletion_time(&self, hard_expiry: u64) -> u64 {
+    fn deletion_time(&self, hard_expiry: TicketTime) -> TicketTime {
         hard_expiry + 2 * self.tolerance_ms
     }
 
@@ -422,7 +423,7 @@ mod tests {
 
     #[test]
     fn first_open_fixes_value_of_ballot_zero() {
-        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        let mut state = SingleUseTicket::new(TicketKind::St, TicketTime::from_millis(1));
         let first = state.vote(&VoteRequest::Open(claim(1)), true);
         assert_eq!(
             first,
@@ -443,7 +444,7 @@ mod tests {
 
     #[test]
     fn promise_preempts_ballot_zero() {
-        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        let mut state = SingleUseTicket::new(TicketKind::St, TicketTime::from_millis(1));
         assert_eq!(
             state.vote(&VoteRequest::Prepare(ballot(1, 7)), true),
             Vote::Promise(ballot(1, 7), None)
@@ -456,7 +457,7 @@ mod tests {
 
     #[test]
     fn open_after_promise_returns_value_without_accepting() {
-        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        let mut state = SingleUseTicket::new(TicketKind::St, TicketTime::from_millis(1));
         state.vote(&VoteRequest::Open(claim(1)), true);
         state.vote(&VoteRequest::Prepare(ballot(1, 7)), true);
         let again = state.vote(&VoteRequest::Open(claim(2)), true);
@@ -471,7 +472,7 @@ mod tests {
 
     #[test]
     fn promise_reports_accepted_value() {
-        let mut state = SingleUseTicket::new(TicketKind::St, 1);
+        let mut state = SingleUseTicket::new(TicketKind::St, TicketTime::from_millis(1));
         state.vote(&VoteRequest::Accept(ballot(1, 3), claim(4)), false);
         let promise = state.vote(&VoteRequest::Prepare(ballot(1, 9)), false);
         assert_eq!(

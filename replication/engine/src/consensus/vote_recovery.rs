@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use castor_proto::ids::{Member, NodeName, WallMs};
+use castor_proto::ids::{Member, NodeName};
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::WallMs;
 
 use crate::config::{MS, Micros};
 use crate::consensus::single_use::{OneTimeToken, is_after};
@@ -115,7 +116,7 @@ impl VoteMemory {
 
 /// Keeps the latest entries that fit into a report. Returns the latest step that is incomplete.
 pub(crate) fn truncate_report(voted: &mut Vec<OneTimeToken>, step_ms: u64) -> u64 {
-    let step_of = |token: &OneTimeToken| token.validity(step_ms).0 / step_ms;
+    let step_of = |token: &OneTimeToken| token.validity(step_ms).0.as_millis() / step_ms;
     voted.sort_unstable_by_key(|token| (std::cmp::Reverse(step_of(token)), *token));
     let truncated_step = voted.get(MAX_REPORT_TOKENS).map_or(0, step_of);
     voted.truncate(MAX_REPORT_TOKENS);
@@ -160,7 +161,7 @@ impl Engine {
     pub(crate) fn quorum(&self) -> MfaQuorum {
         let (own_digest, step) = (
             self.config.voters.digest(),
-            self.wall_time() / self.config.step_ms,
+            self.wall_time().as_millis() / self.config.step_ms,
         );
         let can_vote = |peer: &&Peer| {
             let notice = self.notices.get(&peer.member.node);

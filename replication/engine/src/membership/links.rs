@@ -1,8 +1,9 @@
 //! Tracks the presence, round-trip time and clock offset of peers from link events, heartbeats and
 //! gossip.
 
-use castor_proto::ids::{Member, NodeName, TicketTime};
+use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::{PeerMessage, Phase};
+use castor_proto::time::TicketTime;
 use castor_proto::version::{self, WireVersion};
 
 use crate::membership::peers::GossipLiveness;

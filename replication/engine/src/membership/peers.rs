@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
+use castor_proto::ids::{Member, NodeName, ZoneName};
 use castor_proto::limits::MAX_MEMBERS;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 use castor_proto::version::WireVersion;
 
 use crate::clock::wall_time::HostClock;

@@ -11,6 +11,7 @@
 use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::TicketBody;
+use castor_proto::time::TicketTime;
 
 use crate::config::Micros;
 use crate::{Engine, EngineEvent, MS, stats};
@@ -142,7 +143,7 @@ impl Engine {
     }
 
     /// Returns whether a ticket expired too long ago for a correct peer to change it.
-    pub(crate) fn is_long_expired(&self, from: &Member, hard_expiry: u64) -> bool {
+    pub(crate) fn is_long_expired(&self, from: &Member, hard_expiry: TicketTime) -> bool {
         let offset = self.clock.offset(&from.node);
         let clocks_agree =
             offset.is_some_and(|skew| skew.unsigned_abs() <= self.config.tolerance_ms);

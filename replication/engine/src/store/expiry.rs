@@ -3,21 +3,25 @@
 
 use std::collections::BTreeMap;
 
-use castor_proto::ids::TicketTime;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 
 /// Keeps a burst of expiries from delaying requests.
 const MAX_KEYS_PER_BATCH: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct ExpiryIndex {
-    due: BTreeMap<TicketTime, Vec<TicketKey>>,
+    /// By second of ticket time.
+    due: BTreeMap<u64, Vec<TicketKey>>,
 }
 
 impl ExpiryIndex {
     /// Makes `key` due once `at` has passed.
     pub(crate) fn schedule(&mut self, key: TicketKey, at: TicketTime) {
-        self.due.entry(at / 1_000 + 1).or_default().push(key);
+        self.due
+            .entry(at.as_millis() / 1_000 + 1)
+            .or_default()
+            .push(key);
     }
 
     /// The keys that are due, a limited number at a time.
@@ -27,7 +31,7 @@ impl ExpiryIndex {
             let Some(mut first) = self.due.first_entry() else {
                 break;
             };
-            if *first.key() > now / 1_000 {
+            if *first.key() > now.as_millis() / 1_000 {
                 break;
             }
             let remaining = MAX_KEYS_PER_BATCH - keys.len();
@@ -46,6 +50,6 @@ impl ExpiryIndex {
     pub(crate) fn is_due(&self, now: TicketTime) -> bool {
         self.due
             .first_key_value()
-            .is_some_and(|(second, _)| *second <= now / 1_000)
+            .is_some_and(|(second, _)| *second <= now.as_millis() / 1_000)
     }
 }

@@ -18,9 +18,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use castor_proto::failures::{
     FailureCount, FailureCounter, FailureCounterId, FailureKey, MINUTE_MS, minute_of,
 };
-use castor_proto::ids::{Incarnation, Member, TicketTime};
+use castor_proto::ids::{Incarnation, Member};
 use castor_proto::limits;
 use castor_proto::message::PeerMessage;
+use castor_proto::time::TicketTime;
 use castor_proto::version::WireVersion;
 
 use crate::config::Micros;
@@ -414,7 +415,9 @@ mod tests {
             for index in order {
                 failures.join(
                     cells[*index],
-                    one_failure(u64::from(cells[*index].minute) * MINUTE_MS),
+                    one_failure(TicketTime::from_millis(
+                        u64::from(cells[*index].minute) * MINUTE_MS,
+                    )),
                     3,
                 );
                 assert!(failures.len() <= 3);
@@ -432,7 +435,7 @@ mod tests {
     fn tally_counts_uncleared_failures_in_window() {
         let failures = FailureCounters::default();
         let (first, second) = (key(1), key(2));
-        let minute = |number: u64| number * MINUTE_MS;
+        let minute = |number: u64| TicketTime::from_millis(number * MINUTE_MS);
         for (start, origin, times) in [(10, 1, 2), (10, 2, 1), (12, 1, 3)] {
             for time in 0..times {
                 let at_cell = cell(start, first, [origin; 16]);
@@ -448,7 +451,10 @@ mod tests {
         assert_eq!(tally(&first, 10), FailureTally::default());
         assert_eq!(tally(&second, 10).failures, 1);
         assert_eq!(
-            failures.tally_all(0).into_keys().collect::<Vec<_>>(),
+            failures
+                .tally_all(TicketTime::ZERO)
+                .into_keys()
+                .collect::<Vec<_>>(),
             [second]
         );
         let (after, _) = failures.increment(cell(12, first, [1; 16]), minute(12) + 9, 100);
@@ -465,8 +471,16 @@ mod tests {
         let failures = FailureCounters::default();
         // These were made while a clock was wrong.
         for minute in [0, 29_000_000, u32::MAX] {
-            failures.increment(cell(minute, key(1), [1; 16]), 7, 100);
-            failures.increment(cell(minute, key(2), [1; 16]), 7, 100);
+            failures.increment(
+                cell(minute, key(1), [1; 16]),
+                TicketTime::from_millis(7),
+                100,
+            );
+            failures.increment(
+                cell(minute, key(2), [1; 16]),
+                TicketTime::from_millis(7),
+                100,
+            );
         }
         assert_eq!(
             occupied_minutes(&failures.lock()),
@@ -474,7 +488,10 @@ mod tests {
         );
         assert_eq!(failures.clear(&[key(1)]).len(), 3);
         assert_eq!(
-            failures.tally_all(0).into_keys().collect::<Vec<_>>(),
+            failures
+                .tally_all(TicketTime::ZERO)
+                .into_keys()
+                .collect::<Vec<_>>(),
             [key(2)]
         );
         assert!(occupied_minutes(&BTreeMap::new()).is_empty());

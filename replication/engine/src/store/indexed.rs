@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_proto::delta::{Entry, JoinEffects};
-use castor_proto::ids::TicketTime;
 use castor_proto::ticket::{BodySummary, TicketKey};
+use castor_proto::time::TicketTime;
 
 use crate::anti_entropy::digests::{Cutoff, StoreDigests, bucket_of};
 use crate::anti_entropy::recent::{self, RecentChanges};

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::store::record::is_idle;
 use castor_proto::delta::{DestroyReason, Entry, JoinEffects, ServiceKey, ServiceUse};
 use castor_proto::fields::{FieldError, Fields, KNOWN};
-use castor_proto::ids::{TicketTime, WallMs};
 use castor_proto::ticket::{SessionOwner, TicketBody, TicketKey, TicketKind};
+use castor_proto::time::{TicketTime, WallMs};
 
 use crate::membership::upgrade::UpgradeState;
 use crate::store::failures::FailureCounters;
@@ -276,12 +276,12 @@ impl TicketStore {
     /// Ticket time at a monotonic time in microseconds.
     pub fn ticket_time(&self, mono: u64) -> TicketTime {
         let time = self.clock_base.load(Relaxed) + (mono / 1_000) as i64;
-        time.max(0) as u64
+        TicketTime::from_millis(time.max(0) as u64)
     }
 
     /// Converts ticket time to the wall time that users and services see.
     pub fn to_wall_time(&self, time: TicketTime) -> WallMs {
-        time.saturating_add_signed(self.wall_offset.load(Relaxed))
+        time.to_wall_time(self.wall_offset.load(Relaxed))
     }
 
     pub(crate) fn set_wall_offset(&self, ahead_ms: i64) {
@@ -353,13 +353,15 @@ impl TicketStore {
         let table = self.table(key);
         table
             .read(key, |record| record.last_visit_to(service, &self.urls))
-            .unwrap_or(0)
+            .unwrap_or(TicketTime::ZERO)
     }
 
     /// When a session last got a service or proxy ticket; 0 if never.
     pub fn last_visit(&self, key: &TicketKey) -> TicketTime {
         let table = self.table(key);
-        table.read(key, |record| record.last_visit()).unwrap_or(0)
+        table
+            .read(key, |record| record.last_visit())
+            .unwrap_or(TicketTime::ZERO)
     }
 
     /// A copy of the state of one ticket, without its services.

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use castor_proto::delta::{
     DestroyReason, Entry, EntryRef, JoinEffects, ServiceKey, ServiceUse, ServiceUseRef,
 };
-use castor_proto::ids::{ClaimId, TicketTime};
+use castor_proto::ids::ClaimId;
 use castor_proto::ticket::BodySummary;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use crate::store::urls::SharedUrls;
 use crate::store::visits::PackedVisits;
@@ -30,13 +31,13 @@ struct PackedTime([u8; 6]);
 
 impl PackedTime {
     fn new(at: TicketTime) -> Self {
-        let [a, b, c, d, e, f, ..] = at.min((1 << 48) - 1).to_le_bytes();
+        let [a, b, c, d, e, f, ..] = at.as_millis().min((1 << 48) - 1).to_le_bytes();
         Self([a, b, c, d, e, f])
     }
 
     fn get(self) -> TicketTime {
         let [a, b, c, d, e, f] = self.0;
-        u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+        TicketTime::from_millis(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
     }
 }
 
@@ -82,7 +83,7 @@ impl EntryOutline {
 }
 
 pub(crate) fn is_idle(idle_ms: u64, last_used: TicketTime, now: TicketTime) -> bool {
-    idle_ms > 0 && now.saturating_sub(last_used.min(now)) > idle_ms
+    idle_ms > 0 && now.millis_since(last_used.min(now)) > idle_ms
 }
 
 impl PackedEntry {
@@ -93,7 +94,7 @@ impl PackedEntry {
             body: None,
             lists: PackedVisits::default(),
             hard_expiry: PackedTime::new(hard_expiry),
-            last_used: PackedTime::new(0),
+            last_used: PackedTime::new(TicketTime::ZERO),
             kind,
             destroyed: None,
         }
@@ -167,7 +168,7 @@ impl PackedEntry {
     /// When a service was last visited; 0 if never.
     pub(crate) fn last_visit_to(&self, service: ServiceKey, urls: &SharedUrls) -> TicketTime {
         if self.lists.len() == 0 {
-            return 0;
+            return TicketTime::ZERO;
         }
         urls.read(|table| self.lists.stamp(service, table))
     }
@@ -287,7 +288,7 @@ mod tests {
         ];
         let query = prop_oneof![Just(""), Just("?a=b"), Just("#c"), Just("?x?y#z")];
         (0..50u64, ticket, 0..4u8, query).prop_map(|(stamp, ticket, id, query)| ServiceUse {
-            stamp,
+            stamp: TicketTime::from_millis(stamp),
             ticket,
             url: format!("https://{id}.example.org/é{query}"),
         })
@@ -305,14 +306,14 @@ mod tests {
             destroyed in option::of(Just(DestroyReason::Logout)),
             decided in option::of(0..2u8),
         ) -> Entry {
-            let mut entry = Entry::bottom(TicketKey([id; 16]), TicketKind::Tgt, hard_expiry);
-            (entry.body, entry.last_used, entry.destroyed) = (body, last_used, destroyed);
+            let mut entry = Entry::bottom(TicketKey([id; 16]), TicketKind::Tgt, TicketTime::from_millis(hard_expiry));
+            (entry.body, entry.last_used, entry.destroyed) = (body, TicketTime::from_millis(last_used), destroyed);
             entry.decided = decided.map(|claim| ClaimId([claim; 16]));
             entry.services = services.into_iter().map(|(key, s)| (ServiceKey(key), s)).collect();
             entry.services.sort();
             entry.services.dedup_by_key(|(key, _)| *key);
             entry.services.truncate(MAX_VISITED_SERVICES);
-            entry.watermarks = notified.into_iter().map(|(key, stamp)| (ServiceKey(key), stamp)).collect();
+            entry.watermarks = notified.into_iter().map(|(key, stamp)| (ServiceKey(key), TicketTime::from_millis(stamp))).collect();
             entry.watermarks.sort();
             entry.watermarks.dedup_by_key(|(key, _)| *key);
             entry
@@ -345,7 +346,7 @@ mod tests {
                 for key in 0..400 {
                     let mut services = entry.services.iter();
                     let used = services.find(|(service, _)| service.0 == key);
-                    let stamp = used.map_or(0, |(_, used)| used.stamp);
+                    let stamp = used.map_or(TicketTime::ZERO, |(_, used)| used.stamp);
                     assert_eq!(store.last_visit_to(&entry.key, ServiceKey(key)), stamp);
                 }
             }

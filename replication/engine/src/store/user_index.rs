@@ -111,10 +111,11 @@ fn index_entry(user_hash: [u8; USER_HASH_BYTES], key: [u8; KEY_BYTES]) -> IndexE
 #[cfg(all(test, not(feature = "shuttle")))]
 mod tests {
     use castor_proto::delta::{DestroyReason, Entry};
-    use castor_proto::ids::{NodeName, TicketTime};
+    use castor_proto::ids::NodeName;
     use castor_proto::ticket::{
         IdKeys, IdParts, Payload, Principal, Tgt, TicketBody, TicketId, TicketKind,
     };
+    use castor_proto::time::TicketTime;
     use proptest::prelude::*;
 
     use super::*;
@@ -186,7 +187,7 @@ mod tests {
             let store = TicketStore::new([3; 32]);
             for (number, step, after) in steps {
                 // Three users, and several sessions that started at the same moment.
-                let session = entry(number, (number % 3) as u8, 1_000 + number / 4);
+                let session = entry(number, (number % 3) as u8, TicketTime::from_millis(1_000 + number / 4));
                 match step {
                     0 => drop(store.join(&session)),
                     1 => {
@@ -211,7 +212,7 @@ mod tests {
                 }
             }
             for number in 0..12 {
-                store.remove_if(&entry(number, (number % 3) as u8, 1_000 + number / 4).key, |_| true);
+                store.remove_if(&entry(number, (number % 3) as u8, TicketTime::from_millis(1_000 + number / 4)).key, |_| true);
             }
             prop_assert_eq!(store.gauges().bytes(), 0, "what was counted is given back");
         }
@@ -220,7 +221,10 @@ mod tests {
     #[test]
     fn hash_collision_does_not_mix_sessions() {
         let store = TicketStore::new([3; 32]);
-        let (ada, bob) = (entry(1, 0, 1_000), entry(2, 1, 1_000));
+        let (ada, bob) = (
+            entry(1, 0, TicketTime::from_millis(1_000)),
+            entry(2, 1, TicketTime::from_millis(1_000)),
+        );
         store.join(&ada);
         store.join(&bob);
         // Simulate a collision by indexing Bob's session under Ada's hash.

@@ -8,7 +8,8 @@
 use std::cmp::Ordering;
 
 use castor_proto::delta::{Entry, JoinEffects, ServiceKey, ServiceUse, ServiceUseRef, join_list};
-use castor_proto::ids::{ClaimId, TicketTime};
+use castor_proto::ids::ClaimId;
+use castor_proto::time::TicketTime;
 
 use crate::store::packed_id;
 use crate::store::urls::{self, UrlTable};
@@ -89,14 +90,15 @@ impl<'d> Reader<'d> {
         let span = start.get(..start.len() - self.0.len())?;
         Some(UnpackedVisit {
             span,
-            stamp: word & STAMP_MASK,
+            stamp: TicketTime::from_millis(word & STAMP_MASK),
             url,
             ticket,
         })
     }
 
     fn notified_service(&mut self) -> Option<(ServiceKey, TicketTime)> {
-        Some((ServiceKey(self.number(8)?), self.number(STAMP_BYTES)?))
+        let key = ServiceKey(self.number(8)?);
+        Some((key, TicketTime::from_millis(self.number(STAMP_BYTES)?)))
     }
 }
 
@@ -292,13 +294,17 @@ impl PackedVisits {
         let visits = parse(&self.0).visits;
         let index = visits.binary_search_by_key(&key, |visit| visit.resolve_url(table).0);
         let visit = index.ok().and_then(|index| visits.get(index));
-        visit.map_or(0, |visit| visit.stamp)
+        visit.map_or(TicketTime::ZERO, |visit| visit.stamp)
     }
 
     /// When any service was last visited; 0 if never.
     pub(crate) fn last_stamp(&self) -> TicketTime {
         let visits = parse(&self.0).visits;
-        visits.iter().map(|visit| visit.stamp).max().unwrap_or(0)
+        visits
+            .iter()
+            .map(|visit| visit.stamp)
+            .max()
+            .unwrap_or(TicketTime::ZERO)
     }
 
     /// Unpacks the visited and the notified services.
@@ -416,9 +422,9 @@ fn write_visit(
     id.map_or(0, |id| table.exclusive_bytes(id))
 }
 
-/// A stamp is at most [`castor_proto::limits::MAX_WALL_MS`] when it arrives here.
+/// A stamp is at most [`castor_proto::limits::MAX_TICKET_TIME`] when it arrives here.
 fn push_stamp(stamp: TicketTime, bits: u64, out: &mut Vec<u8>) {
-    let word = stamp.min(STAMP_MASK) | bits;
+    let word = stamp.as_millis().min(STAMP_MASK) | bits;
     out.extend(word.to_le_bytes().into_iter().take(STAMP_BYTES));
 }
 
@@ -431,6 +437,6 @@ fn push_text(text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(text.as_bytes());
 }
 
-const _: () = assert!(castor_proto::limits::MAX_WALL_MS <= STAMP_MASK);
+const _: () = assert!(castor_proto::limits::MAX_TICKET_TIME.as_millis() <= STAMP_MASK);
 const _: () = assert!(castor_proto::limits::MAX_VISITED_SERVICES <= u8::MAX as usize);
 const _: () = assert!(castor_proto::limits::MAX_SERVICE_URL_BYTES <= u16::MAX as usize);

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use castor_proto::delta::Entry;
-use castor_proto::ids::{Member, TicketTime};
+use castor_proto::ids::Member;
+use castor_proto::time::TicketTime;
 
 use crate::config::Micros;
 
@@ -90,7 +91,7 @@ impl DeltaLog {
             first: 1,
             capacity,
             dropped: 0,
-            head_at: 0,
+            head_at: TicketTime::ZERO,
             last_urgent: 0,
             waits: BTreeMap::new(),
         }

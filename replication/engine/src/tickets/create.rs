@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use castor_proto::delta::Entry;
-use castor_proto::ids::{NodeName, TicketTime};
+use castor_proto::ids::NodeName;
 use castor_proto::limits;
 use castor_proto::message::Phase;
 use castor_proto::ticket::{
     BodySummary, IdKeys, IdParts, TicketBody, TicketId, TicketKey, TicketKind, random_part,
 };
+use castor_proto::time::TicketTime;
 
 use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
 use crate::{CreateTicketError, Engine, NewReusableTicket, Reply};

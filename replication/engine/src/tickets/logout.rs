@@ -1,9 +1,9 @@
 //! Destroys sessions. Once a logout is acknowledged, no node accepts the session (rule 15).
 
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
-use castor_proto::ids::TicketTime;
 use castor_proto::limits;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use crate::stream::awaiting_acks::{AckOp, AwaitedChange};
 use crate::{Engine, Reply};

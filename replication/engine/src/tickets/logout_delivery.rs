@@ -2,8 +2,9 @@
 //! remaining nodes then choose a new owner by rendezvous hashing.
 
 use castor_proto::delta::{Entry, ServiceKey};
-use castor_proto::ids::{Member, TicketTime};
+use castor_proto::ids::Member;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 
 use crate::config::Micros;
 use crate::store::keymap::KeyMap;

@@ -12,8 +12,8 @@
 
 use castor_proto::delta::RefreshState;
 use castor_proto::delta::{DestroyReason, Entry};
-use castor_proto::ids::TicketTime;
 use castor_proto::ticket::{TicketBody, TicketKey};
+use castor_proto::time::TicketTime;
 
 use crate::{Config, Engine, Reply, TokenRotation};
 
@@ -48,7 +48,7 @@ impl CurrentToken {
                 since: ticket_time,
             });
         }
-        let age = ticket_time.saturating_sub(self.since);
+        let age = ticket_time.millis_since(self.since);
         match self.number - presented {
             // Rotate only after the previous token's grace period has ended on every clock. Any
             // older token was then replaced long ago, and its time need not be stored.

@@ -35,7 +35,7 @@ fn find_wall_time_error(world: &World) -> Option<(usize, i64)> {
         let reported = node
             .store
             .to_wall_time(node.store.ticket_time(world.mono(i)));
-        (i, reported as i64 - world.true_time() as i64)
+        (i, reported.signed_millis_since(world.true_time()))
     };
     let is_excessive = |(_, skew): &(usize, i64)| skew.unsigned_abs() > MAX_WALL_ERROR_MS;
     world.running().map(skew).find(is_excessive)

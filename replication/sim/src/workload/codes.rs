@@ -3,6 +3,7 @@
 
 use castor_engine::{AcceptorSet, Code, Command, OneTimeToken, Value};
 use castor_proto::ids::ClaimId;
+use castor_proto::time::WallMs;
 
 use super::{ClientAction, Workload};
 use crate::ledger::{ClientOp, CodeId};
@@ -20,8 +21,9 @@ impl Workload {
     /// Picks a code from an authenticator whose clock may be off by one step, and schedules
     /// attempts to use it.
     pub(super) fn schedule_code_uses(&mut self, world: &World) {
-        let time_step =
-            world.true_time() / world.step_ms + self.random.pick(&[0, 1, 1, 1, 2]).unwrap_or(1) - 1;
+        let time_step = world.true_time().as_millis() / world.step_ms
+            + self.random.pick(&[0, 1, 1, 1, 2]).unwrap_or(1)
+            - 1;
         let is_value = self.random.once_in(3);
         let credential = self.random.below(CREDENTIALS) as u8
             + if is_value { FIRST_VALUE_CREDENTIAL } else { 0 };
@@ -64,8 +66,8 @@ impl Workload {
         } else {
             OneTimeToken::Value(Value {
                 of: credential.into(),
-                since,
-                until: since + VALUE_STEPS * world.step_ms,
+                since: WallMs::from_millis(since),
+                until: WallMs::from_millis(since + VALUE_STEPS * world.step_ms),
             })
         };
         let command = Command::UseOnce {

@@ -127,7 +127,7 @@ impl Workload {
     ) -> SessionRecord {
         let key = body.key();
         let root = parent.and_then(|root| self.ledger.sessions.get(root));
-        let lifetime_ms = body.hard_expiry.saturating_sub(body.created);
+        let lifetime_ms = body.hard_expiry.millis_since(body.created);
         let idles_out = body.idle_ms > 0 && body.idle_ms <= LONG_LIVED_MS;
         SessionRecord {
             key,

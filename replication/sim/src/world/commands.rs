@@ -16,6 +16,7 @@ use castor_proto::ids::{ClaimId, NodeName};
 use castor_proto::ticket::{
     Payload, Pgt, Principal, St, Tgt, TicketBody, TicketId, TicketKey, TicketKind, node_tag,
 };
+use castor_proto::time::TicketTime;
 
 use super::{SimEvent, WALL_START, World};
 
@@ -54,7 +55,7 @@ impl World {
         };
         let payload = Payload::Tgt(Tgt {
             principal,
-            authenticated_at: 0,
+            authenticated_at: TicketTime::ZERO,
             handler: "test".into(),
             remember_me: false,
             client_address: "192.0.2.1".into(),
@@ -151,7 +152,10 @@ impl World {
     /// Returns the current TOTP step at a node.
     pub fn code_step(&self, i: usize) -> u64 {
         let store = &self.node(i).store;
-        store.to_wall_time(store.ticket_time(self.mono(i))) / self.step_ms
+        store
+            .to_wall_time(store.ticket_time(self.mono(i)))
+            .as_millis()
+            / self.step_ms
     }
 
     /// Tries to use a one-time code and waits for the outcome.
@@ -225,7 +229,7 @@ impl World {
 
     /// Starts to end a session without waiting for the answer.
     pub fn start_logout(&mut self, i: usize, session: TicketKey) -> u64 {
-        let hard_expiry = WALL_START + self.now / 1_000 + 28_800_000;
+        let hard_expiry = WALL_START.to_ticket_time(0) + self.now / 1_000 + 28_800_000;
         let destroy = Command::Destroy {
             key: session,
             kind: TicketKind::Tgt,

@@ -22,6 +22,7 @@ use castor_proto::delta::Entry;
 use castor_proto::ids::{Member, NodeName, ZoneName};
 use castor_proto::limits::MAX_VIEW_SIZE;
 use castor_proto::message::PeerMessage;
+use castor_proto::time::{TicketTime, WallMs};
 use castor_proto::version::{self, WireVersion};
 use castor_proto::voters::VoterRecord;
 
@@ -39,7 +40,7 @@ pub const MS: u64 = 1_000;
 /// Time in a world starts here, so that nothing needs a time below zero.
 pub const START_TIME: u64 = 3_600_000_000;
 /// Wall clock at time zero.
-const WALL_START: u64 = 1_800_000_000_000;
+const WALL_START: WallMs = WallMs::from_millis(1_800_000_000_000);
 
 /// A unique number for each process start.
 pub type ProcessId = u64;
@@ -342,17 +343,19 @@ impl World {
         }
     }
 
-    /// The true time at this moment, milliseconds.
-    pub fn true_time(&self) -> u64 {
+    /// The true time at this moment.
+    pub fn true_time(&self) -> WallMs {
         WALL_START + self.now / 1_000
     }
 
     /// The present ticket time.
-    pub fn ticket_time(&self) -> u64 {
+    pub fn ticket_time(&self) -> TicketTime {
         let times = self
             .running()
             .map(|(i, node)| node.store.ticket_time(self.mono(i)));
-        times.max().unwrap_or_else(|| self.true_time())
+        times
+            .max()
+            .unwrap_or_else(|| self.true_time().to_ticket_time(0))
     }
 
     /// A node's monotonic clock at this moment.

@@ -14,7 +14,7 @@ fn date_error_ms(world: &World, i: usize) -> i64 {
     let reported = node
         .store
         .to_wall_time(node.store.ticket_time(world.mono(i)));
-    reported as i64 - world.true_time() as i64
+    reported.signed_millis_since(world.true_time())
 }
 
 fn all_dates_correct(world: &World) -> bool {
@@ -30,7 +30,7 @@ fn all_ready(world: &World) -> bool {
 /// Asserts that each node accepts the TOTP code for the true time.
 fn assert_codes_work_everywhere(world: &mut World, label: &str) {
     for i in 0..world.size() {
-        let step = world.true_time() / world.step_ms;
+        let step = world.true_time().as_millis() / world.step_ms;
         let of = u128::from(world.now);
         assert_eq!(world.code_step(i), step, "{label}: the date of node {i}");
         let outcome = world.use_code(i, Code { of, step }, 1);
@@ -44,7 +44,7 @@ const VOTING_DELAY: u64 = 70 * SECOND;
 /// Advances to the middle of a TOTP step, so that all nodes are in the same step.
 fn advance_to_mid_step(world: &mut World) {
     world.run_until("the middle of a step", |w| {
-        (10_000..20_000).contains(&(w.true_time() % w.step_ms))
+        (10_000..20_000).contains(&(w.true_time().as_millis() % w.step_ms))
     });
 }
 
@@ -253,7 +253,9 @@ fn isolated_node_adopts_the_cluster_time_on_rejoining() {
             let times = w
                 .running()
                 .map(|(i, node)| node.store.ticket_time(w.mono(i)));
-            let (low, high) = times.fold((u64::MAX, 0), |(l, h), t| (l.min(t), h.max(t)));
+            let (low, high) = times.fold((u64::MAX, 0), |(l, h), t| {
+                (l.min(t.as_millis()), h.max(t.as_millis()))
+            });
             all_ready(w) && high - low < 2_000
         };
         world.run_until_within(30 * SECOND, "all have one time", in_sync);

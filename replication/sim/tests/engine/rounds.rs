@@ -8,6 +8,7 @@ use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::limits;
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use castor_sim::world::{LOSSY_NETWORK, MS, RELIABLE_NETWORK, World};
 
@@ -77,7 +78,11 @@ fn insert_tombstones(world: &mut World, node: usize, shard: u8, count: u32, spac
         let entry = |number: &u32| {
             let mut key = [shard; 16];
             key[..4].copy_from_slice(&number.to_le_bytes());
-            let mut entry = Entry::bottom(TicketKey(key), TicketKind::Tgt, expiry(*number));
+            let mut entry = Entry::bottom(
+                TicketKey(key),
+                TicketKind::Tgt,
+                TicketTime::from_millis(expiry(*number)),
+            );
             entry.destroyed = Some(DestroyReason::Logout);
             entry
         };

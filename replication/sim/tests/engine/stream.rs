@@ -6,6 +6,7 @@ use castor_engine::{Command, Input, Now, Output, Reply};
 use castor_proto::delta::{DestroyReason, ServiceKey};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 use castor_sim::world::{LOSSY_NETWORK, MS, NetworkProfile, RELIABLE_NETWORK, World};
 
 #[test]
@@ -341,7 +342,7 @@ fn reordered_heartbeat_is_ignored() {
     // A pong does not say when it was sent, so its phase is ignored.
     let late = PeerMessage::Pong {
         sent: now,
-        wall: world.true_time(),
+        wall: world.true_time().to_ticket_time(0),
         phase: Phase::Empty,
     };
     world.input(0, Input::Message(peer, late));
@@ -398,7 +399,7 @@ fn batches_at(world: &mut World, start: Now, ms: u64, input: Input) -> Vec<usize
 
 /// A change that no request waits for.
 fn background_write(key: TicketKey, number: u64) -> Input {
-    let services = vec![(ServiceKey(number), 1)];
+    let services = vec![(ServiceKey(number), TicketTime::from_millis(1))];
     Input::Command(number, Command::LogoutsSent { key, services })
 }
 
@@ -434,7 +435,7 @@ fn ticket_batching_yields_to_logins_logouts_and_drain() {
     let logout = Command::Destroy {
         key: session,
         kind: TicketKind::Tgt,
-        hard_expiry: now.wall + 28_800_000,
+        hard_expiry: now.wall.to_ticket_time(0) + 28_800_000,
         reason: DestroyReason::Logout,
     };
     let in_flight = |world: &World| world.node(0).engine.tickets_in_flight();

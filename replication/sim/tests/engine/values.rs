@@ -2,6 +2,7 @@
 //! (rule 23).
 
 use castor_engine::{ClaimOutcome, OneTimeToken, Value};
+use castor_proto::time::WallMs;
 use castor_sim::world::{MS, World, is_valid};
 
 /// Longer than a new voter waits before it votes on a value created at its start.
@@ -10,7 +11,11 @@ const VOTING_DELAY: u64 = 100_000 * MS;
 fn new_value(world: &World, of: u128, lifetime_ms: u64) -> Value {
     let since = world.code_step(1) * world.step_ms;
     let until = since + lifetime_ms;
-    Value { of, since, until }
+    Value {
+        of,
+        since: WallMs::from_millis(since),
+        until: WallMs::from_millis(until),
+    }
 }
 
 fn use_value(world: &mut World, node: usize, value: Value, claim: u8) -> ClaimOutcome {
@@ -76,7 +81,8 @@ fn value_stays_used_when_all_clocks_go_back() {
     assert!(is_valid(&use_value(&mut world, 0, value, 1)));
     world.run_for(180_000 * MS);
     world.skew_ms.fill(-150_000);
-    let is_unexpired = |w: &World| (0..3).all(|i| w.code_step(i) * w.step_ms < value.until);
+    let is_unexpired =
+        |w: &World| (0..3).all(|i| w.code_step(i) * w.step_ms < value.until.as_millis());
     world.run_until("it is its time again", is_unexpired);
     world.run_for(10_000 * MS);
     let outcome = use_value(&mut world, 1, value, 2);

@@ -8,6 +8,7 @@ use castor_proto::delta::Entry;
 use castor_proto::ids::{Ballot, ClaimId, Incarnation, Member};
 use castor_proto::message::{PeerMessage, VoteRequest};
 use castor_proto::ticket::{TicketBody, TicketKey, TicketKind};
+use castor_proto::time::TicketTime;
 
 use castor_sim::world::{MS, World, is_valid};
 
@@ -64,7 +65,7 @@ fn assert_repeat_offender_is_fenced(
     assert!(is_valid(&world.claim(2, &ticket.id, 1)));
 }
 
-fn deltas(world: &World, number: u64, head: u64, hard_expiry: u64) -> PeerMessage {
+fn deltas(world: &World, number: u64, head: u64, hard_expiry: TicketTime) -> PeerMessage {
     let applied = world.node(1).engine.status();
     let applied = applied
         .peers
@@ -73,7 +74,7 @@ fn deltas(world: &World, number: u64, head: u64, hard_expiry: u64) -> PeerMessag
         .unwrap()
         .applied;
     let mut entry = Entry::bottom(TicketKey([number as u8; 16]), TicketKind::Tgt, hard_expiry);
-    entry.last_used = 1;
+    entry.last_used = TicketTime::from_millis(1);
     PeerMessage::Deltas {
         first: applied + 1,
         head: applied + head,
@@ -86,7 +87,7 @@ fn long_expired_delta_is_a_violation() {
     let mut world = World::new(3, 1);
     let entries_before = world.node(1).store.len();
     assert_repeat_offender_is_fenced(&mut world, ProtocolViolation::Expired, |world, number| {
-        deltas(world, number, 1, 1_799_000_000_000)
+        deltas(world, number, 1, TicketTime::from_millis(1_799_000_000_000))
     });
     assert_eq!(
         world.node(1).stats.refused_entries.load(Relaxed),
@@ -121,7 +122,7 @@ fn delta_beyond_the_stream_head_is_a_violation() {
     assert_repeat_offender_is_fenced(
         &mut world,
         ProtocolViolation::BeyondHead,
-        |world, number| deltas(world, number, 0, 1_800_100_000_000),
+        |world, number| deltas(world, number, 0, TicketTime::from_millis(1_800_100_000_000)),
     );
 }
 
@@ -227,8 +228,12 @@ fn messages_from_an_earlier_incarnation_are_refused() {
     };
     let before = world.node(1).store.len();
     for rpc in 0..20 {
-        let mut entry = Entry::bottom(TicketKey([7; 16]), TicketKind::Tgt, 1_800_100_000_000);
-        entry.last_used = 1;
+        let mut entry = Entry::bottom(
+            TicketKey([7; 16]),
+            TicketKind::Tgt,
+            TicketTime::from_millis(1_800_100_000_000),
+        );
+        entry.last_used = TicketTime::from_millis(1);
         let message = PeerMessage::Found {
             rpc,
             entry: Some(entry),
@@ -245,7 +250,12 @@ fn messages_from_an_earlier_incarnation_are_refused() {
 fn infrequent_violations_do_not_cause_fencing() {
     let mut world = World::new(3, 1);
     for number in 1..=20 {
-        let message = deltas(&world, number, 0, 1_800_100_000_000);
+        let message = deltas(
+            &world,
+            number,
+            0,
+            TicketTime::from_millis(1_800_100_000_000),
+        );
         send_from_node_0(&mut world, message);
         world.run_for(20 * SECOND);
     }
@@ -259,7 +269,12 @@ fn node_fenced_by_all_peers_exits() {
     let offender = world.node(0).member.clone();
     for number in 0..MAX_VIOLATIONS {
         for to in [1, 2] {
-            let message = deltas(&world, number as u64, 0, 1_800_100_000_000);
+            let message = deltas(
+                &world,
+                number as u64,
+                0,
+                TicketTime::from_millis(1_800_100_000_000),
+            );
             world.input(to, Input::Message(offender.clone(), message));
         }
     }

@@ -18,7 +18,7 @@ fn voting_cluster() -> World {
 
 /// A code that stays valid for at least a minute.
 fn code(world: &World, of: u128) -> Code {
-    let step = world.true_time() / world.step_ms + 1;
+    let step = world.true_time().as_millis() / world.step_ms + 1;
     Code { of, step }
 }
 

@@ -48,7 +48,7 @@ fn wait_for_list(world: &mut World, voters: &[usize]) {
 fn current_code(world: &World, of: u128) -> Code {
     Code {
         of,
-        step: world.true_time() / world.step_ms,
+        step: world.true_time().as_millis() / world.step_ms,
     }
 }
 

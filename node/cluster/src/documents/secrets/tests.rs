@@ -11,7 +11,11 @@ use super::*;
 use castor_util::clock::Rng;
 
 fn ring_key(id: u32) -> ClusterKey {
-    ClusterKey::new(KeyId(id), Zeroizing::new([id as u8; 32]), u64::from(id))
+    ClusterKey::new(
+        KeyId(id),
+        Zeroizing::new([id as u8; 32]),
+        WallMs::from_millis(u64::from(id)),
+    )
 }
 
 /// A model of a node and its disk. The newest key in its ring is the current one.
@@ -43,7 +47,9 @@ impl ModelNode {
     }
 
     fn write(&mut self, id: DocumentId, content: String) {
-        let stamp = self.versions.next_stamp(&id, 5, &self.name);
+        let stamp = self
+            .versions
+            .next_stamp(&id, WallMs::from_millis(5), &self.name);
         let version = DocumentVersion::new(id, stamp, None, "jane", Some(content)).unwrap();
         self.versions.join(version);
     }
@@ -63,10 +69,13 @@ impl ModelNode {
 
     fn store(&mut self, id: &DocumentId, secret: &str) {
         if self.vault.is_empty() {
-            let key = self.vault.generate_key(5, &self.rng);
+            let key = self.vault.generate_key(WallMs::from_millis(5), &self.rng);
             self.store_data_keys(&[key]);
         }
-        let sealed = self.vault.seal(id, secret, 5, &self.rng).unwrap();
+        let sealed = self
+            .vault
+            .seal(id, secret, WallMs::from_millis(5), &self.rng)
+            .unwrap();
         self.write(id.clone(), sealed);
     }
 

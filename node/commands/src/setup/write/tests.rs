@@ -30,7 +30,7 @@ impl SetupFixture {
         self.write_at(text, Clock::system().wall_ms())
     }
 
-    fn write_at(&self, text: &str, now_ms: u64) -> anyhow::Result<SetupSummary> {
+    fn write_at(&self, text: &str, now_ms: WallMs) -> anyhow::Result<SetupSummary> {
         let writer = SetupWriter {
             plan: &self.plan(text),
             dir: &self.folder(),

@@ -17,13 +17,14 @@ use crate::admin::throttles::{
 };
 use castor_api::throttles::{ThrottleInfo, ThrottleList, ThrottlesCleared};
 use castor_authn::throttle::ThrottleCounter;
+use castor_proto::time::WallMs;
 use castor_util::clock;
 
 /// The default number of rows in a response.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 10_000;
 
-fn format_time(ms: u64) -> String {
+fn format_time(ms: WallMs) -> String {
     clock::format_timestamp(ms)
 }
 

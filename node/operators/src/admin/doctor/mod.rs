@@ -20,6 +20,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::KeyPurpose;
+use castor_proto::time::TicketTime;
 use castor_replication::driver::link_report::LinkReport;
 use castor_replication::driver::{GossipNotes, ReplicationHandle, notes_in_namespace};
 use castor_web::routing::get;
@@ -293,12 +294,12 @@ impl Doctor {
     }
 
     /// Returns a token for each key of the ring, starting with the current key.
-    fn probe_tokens(&self, expires: u64) -> Vec<String> {
+    fn probe_tokens(&self, expires: TicketTime) -> Vec<String> {
         let ring = self.handle.keyring();
         let tokens = ring.iter().map(|key| {
             let secret = key.subkey(KeyPurpose::SessionHandle);
             let secret = blake3::derive_key("castor 2026 doctor v1", secret);
-            let mac = blake3::keyed_hash(&secret, &expires.to_le_bytes());
+            let mac = blake3::keyed_hash(&secret, &expires.as_millis().to_le_bytes());
             (key.id() != ring.current().id(), format!("{expires}-{mac}"))
         });
         let mut tokens: Vec<(bool, String)> = tokens.collect();
@@ -313,7 +314,7 @@ impl Doctor {
             .and_then(|expires| expires.parse().ok());
         let now = self.handle.now();
         let presented = blake3::hash(token.as_bytes());
-        expires.is_some_and(|expires: u64| {
+        expires.is_some_and(|expires: TicketTime| {
             // Digests are compared in constant time.
             (now..=now + 2 * PROBE_TOKEN_LIFETIME_MS).contains(&expires)
                 && self
@@ -679,7 +680,7 @@ mod tests {
             let body = response.into_body().collect().await.unwrap().to_bytes();
             (status, serde_json::from_slice::<ProbeResponse>(&body).ok())
         };
-        let token = |until: u64| doctor.probe_tokens(until).swap_remove(0);
+        let token = |until: TicketTime| doctor.probe_tokens(until).swap_remove(0);
         let now = node.handle.now();
         let (status, report) = probe(&token(now + PROBE_TOKEN_LIFETIME_MS)).await;
         let report = report.unwrap();

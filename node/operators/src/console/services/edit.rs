@@ -205,7 +205,7 @@ async fn render_editor(
             server => server_url(request),
             may_edit => may_see && request.site.admin.cluster_documents().is_some(),
             file => state.file,
-            changed => latest.map(|latest| context! { by => latest.author(), when => latest.stamp().ms }),
+            changed => latest.map(|latest| context! { by => latest.author(), when => latest.stamp().ms.as_millis() }),
         },
     )
 }
@@ -371,7 +371,7 @@ fn conflict_context(before: &Json, other: Option<&DocumentVersion>, yours: &Json
     };
     context! {
         by => other.map(DocumentVersion::author),
-        when => other.map(|other| other.stamp().ms),
+        when => other.map(|other| other.stamp().ms.as_millis()),
         is_gone,
         theirs => (!is_gone).then(|| differences(before, &theirs)),
         yours => (!is_gone).then(|| differences(&theirs, yours)),

@@ -37,7 +37,7 @@ pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Re
         context! {
             version => version.stamp().to_string(),
             by => version.author(),
-            when => version.stamp().ms,
+            when => version.stamp().ms.as_millis(),
             is_latest => version == latest,
             is_first => before.is_none_or(Json::is_null),
             is_deletion => version.content().is_none(),

@@ -207,7 +207,7 @@ fn deleted_rows(request: &SignedInRequest) -> Vec<Value> {
             id => version.id().key.as_str(),
             name => name.flatten(),
             by => version.author(),
-            when => version.stamp().ms,
+            when => version.stamp().ms.as_millis(),
         }
     });
     rows.collect()

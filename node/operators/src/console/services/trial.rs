@@ -9,7 +9,7 @@ use crate::admin::saml::preview_saml_response;
 use crate::console::SignedInRequest;
 use castor_api::decisions::ReleaseDecision;
 use castor_audit::AuditAction;
-use castor_proto::ids::WallMs;
+use castor_proto::time::WallMs;
 use castor_services::RegisteredService;
 use castor_services::base_url::find_shadowing;
 use castor_services::definition::{ServiceProtocol, mask_secrets};
@@ -271,7 +271,7 @@ fn mfa_context(requirement: &MfaRequirement) -> Value {
         _ => "any",
     };
     let from = match requirement.reason {
-        MfaReason::RequiredFrom(from) => Some(from),
+        MfaReason::RequiredFrom(from) => Some(from.as_millis()),
         _ => None,
     };
     context! { factor, rule => requirement.reason.as_str(), from }

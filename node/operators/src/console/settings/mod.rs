@@ -130,7 +130,7 @@ async fn list(request: SignedInRequest) -> Response {
                 key => version.id().key.as_str(),
                 value => display_value(version.content().unwrap_or_default()),
                 by => version.author(),
-                when => version.stamp().ms,
+                when => version.stamp().ms.as_millis(),
             }
         });
         set.collect::<Vec<Value>>()
@@ -179,7 +179,7 @@ fn render_setting(
     let rows = versions.iter().rev().map(|version| {
         context! {
             by => version.author(),
-            when => version.stamp().ms,
+            when => version.stamp().ms.as_millis(),
             value => version.content().map(display_value),
         }
     });

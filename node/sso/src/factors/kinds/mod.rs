@@ -35,6 +35,7 @@ use super::record::{AddAuthenticatorError, MfaRecord};
 use super::{CodeVerification, MfaManager};
 use castor_audit::AuditAction;
 use castor_config::Config;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 use castor_util::clock::Rng;
@@ -140,8 +141,7 @@ pub struct EnrolledAuthenticator<'r> {
     pub id: &'r str,
     /// The name that the user chose.
     pub name: &'r str,
-    /// In milliseconds since the Unix epoch.
-    pub enrolled_at: u64,
+    pub enrolled_at: WallMs,
 }
 
 /// The context of an MFA prompt or enrollment.

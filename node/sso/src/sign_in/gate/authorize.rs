@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketKey;
+use castor_proto::time::TicketTime;
 
 use super::Denial;
 use super::hook::has_missed_hook;
@@ -24,7 +24,7 @@ pub(super) enum AuthorizationPurpose {
     /// The user's browser or API client requests a ticket, an assertion, a code or a page.
     User,
     /// A service validates the service ticket that was issued at this time.
-    Validation(WallMs),
+    Validation(TicketTime),
     /// A service acts for the user, with a proxy ticket or a token.
     Delegation,
 }
@@ -48,18 +48,18 @@ impl Authorized<'_> {
 
     /// Returns the ticket time of the authentication, or `None` if the external IdP did not report
     /// it.
-    pub fn authenticated_at(&self) -> Option<WallMs> {
+    pub fn authenticated_at(&self) -> Option<TicketTime> {
         self.session.tgt.authentication_time()
     }
 
     /// Like `authenticated_at`, but falls back to the time of the login at Castor, for formats that
     /// require a time.
-    pub fn logged_in_at(&self) -> WallMs {
+    pub fn logged_in_at(&self) -> TicketTime {
         self.session.tgt.authenticated_at
     }
 
     /// Returns the hard expiry of the session.
-    pub fn expires_at(&self) -> WallMs {
+    pub fn expires_at(&self) -> TicketTime {
         self.session.hard_expiry
     }
 
@@ -148,7 +148,10 @@ pub(in crate::sign_in) fn accepts_session(
     !has_missed_hook(context, &session.tgt.principal)
         && service.accepts_session(&SessionFacts {
             principal: &session.tgt.principal,
-            authenticated_at: session.tgt.authentication_time().unwrap_or(0),
+            authenticated_at: session
+                .tgt
+                .authentication_time()
+                .unwrap_or(TicketTime::ZERO),
             last_used: match service.participation {
                 SsoParticipation::Always => session.last_used,
                 _ => tickets.last_ticket_time(session),

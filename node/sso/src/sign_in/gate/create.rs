@@ -1,7 +1,6 @@
 //! Creates sessions for browsers, API clients and `offline_access`, and enforces the session limit
 //! per user.
 
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -208,11 +207,11 @@ pub(in crate::sign_in) async fn end_other_session(
 
 /// Returns the remaining lifetime of the login's bypass code. No session from that login may last
 /// longer.
-fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option<WallMs> {
+fn bypass_code_remaining_ms(context: &RequestContext<'_>, user: &User) -> Option<u64> {
     Some(
         user.login
             .bypass_code_expiry()?
-            .saturating_sub(context.sso.tickets.date_now())
+            .millis_since(context.sso.tickets.date_now())
             .max(1),
     )
 }

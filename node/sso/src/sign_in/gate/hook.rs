@@ -4,6 +4,7 @@
 //! without a verdict grants no access.
 
 use castor_proto::ticket::TicketKind;
+use castor_proto::time::TicketTime;
 use http::header::ACCEPT_LANGUAGE;
 use prometheus::{IntCounterVec, Opts, Registry};
 
@@ -197,10 +198,10 @@ fn has_visited(
     };
     let login = &user.login;
     let verified_at = login.factor_time().unwrap_or(session.created);
-    let is_expired_at = |time: u64| {
+    let is_expired_at = |time: TicketTime| {
         config
             .factors
-            .is_verification_expired(time.saturating_sub(verified_at))
+            .is_verification_expired(time.millis_since(verified_at))
     };
     let has_expired = login.has_factor_or_waiver() && is_expired_at(tickets.now());
     let visits = tickets.visited_services(session.key());

@@ -5,8 +5,6 @@
 
 use std::borrow::Cow;
 
-use castor_proto::ids::WallMs;
-
 use super::GATE_FEATURE;
 use crate::factors::record::MAX_LOGIN_AGE_MS;
 use crate::factors::tokens;
@@ -14,6 +12,7 @@ use crate::sign_in::Sso;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_config::Config;
+use castor_proto::time::TicketTime;
 use castor_services::RegisteredService;
 use castor_services::duo::DuoOutageMode;
 use castor_services::factor_policy::{
@@ -27,7 +26,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Returns when the second factor of a session was verified. Verifying a factor always creates a
 /// new session.
-pub(in crate::sign_in) fn factor_time(session: &Session) -> WallMs {
+pub(in crate::sign_in) fn factor_time(session: &Session) -> TicketTime {
     let fallback = if session.offline.is_some() {
         session.tgt.authenticated_at
     } else {
@@ -45,13 +44,13 @@ pub(in crate::sign_in) fn factor_time(session: &Session) -> WallMs {
 pub(super) fn expire_factors(
     context: &RequestContext<'_>,
     session: &mut Cow<'_, Session>,
-    at: WallMs,
+    at: TicketTime,
 ) {
     let (config, tickets) = (context.sso.config.load(), &context.sso.tickets);
-    let is_expired = |verified_at: WallMs| {
+    let is_expired = |verified_at: TicketTime| {
         config
             .factors
-            .is_verification_expired(at.saturating_sub(verified_at))
+            .is_verification_expired(at.millis_since(verified_at))
     };
     // Nothing in a session is older than its first factor.
     if !is_expired(session.tgt.authenticated_at) {

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use castor_proto::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::Denial;
 use castor_authn::{AccountDetails, PasswordVersion};
 use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, Replica, TicketError};
+use castor_proto::time::TicketTime;
 use castor_user::name::to_nfc;
 use castor_user::{UserKey, UserName};
 
@@ -53,10 +53,9 @@ impl LoginRevocation {
 /// The state at the time of the first factor, which must be unchanged when the login takes effect.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LoginStart {
-    /// In ticket time.
-    time: WallMs,
+    time: TicketTime,
     /// Revocations up to this time came before the login.
-    revocation: WallMs,
+    revocation: TicketTime,
     /// `None` without a password, or if the source does not show changes.
     password: Option<PasswordVersion>,
 }
@@ -67,7 +66,7 @@ impl LoginStart {
     pub(in crate::sign_in) fn new(
         replica: &Replica,
         user: &UserName,
-        time: WallMs,
+        time: TicketTime,
         password: Option<PasswordVersion>,
     ) -> Self {
         // A revocation that arrived during a slow check came after the login began.
@@ -81,13 +80,13 @@ impl LoginStart {
 
     /// Makes every revocation after `time` apply, including one that arrived while the password was
     /// verified.
-    pub(in crate::sign_in) fn revocable_after(mut self, time: WallMs) -> Self {
+    pub(in crate::sign_in) fn revocable_after(mut self, time: TicketTime) -> Self {
         self.revocation = self.revocation.min(time);
         self
     }
 
     /// Creates the state for a login that a node of an earlier release began at `time`.
-    pub(in crate::sign_in) fn from_time(time: WallMs) -> Self {
+    pub(in crate::sign_in) fn from_time(time: TicketTime) -> Self {
         Self {
             time,
             revocation: time,
@@ -97,7 +96,7 @@ impl LoginStart {
 
     /// Returns whether the password has changed since the first factor.
     pub(super) fn has_password_changed(self, replica: &Replica, current: &AccountDetails) -> bool {
-        let age = Duration::from_millis(replica.now().saturating_sub(self.time) + CLOCK_SKEW_MS);
+        let age = Duration::from_millis(replica.now().millis_since(self.time) + CLOCK_SKEW_MS);
         // A hash that this node had before the login may differ from that of the first node in its salt alone.
         let is_newer = current
             .password_loaded_at
@@ -111,7 +110,7 @@ impl LoginStart {
 
     /// Checks that the login may continue, using only local state.
     pub(super) fn check(self, replica: &Replica, user: &UserName) -> Result<(), Denial> {
-        let age = replica.now().saturating_sub(self.time);
+        let age = replica.now().millis_since(self.time);
         if age >= MAX_LOGIN_DURATION_MS || find_revocation(replica, user.as_str()) > self.revocation
         {
             return Err(Denial::LoginRevoked);
@@ -121,7 +120,7 @@ impl LoginStart {
 }
 
 /// Returns the ticket time of the latest revocation that covers a user, or 0 if there is none.
-pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> WallMs {
+pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> TicketTime {
     [
         LoginRevocation::for_all(),
         LoginRevocation::for_user(user),
@@ -130,5 +129,5 @@ pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> Wall
     .into_iter()
     .filter_map(|revocation| replica.read_marker(revocation.0))
     .max()
-    .unwrap_or(0)
+    .unwrap_or(TicketTime::ZERO)
 }

@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Payload, TicketId, TicketKey};
+use castor_proto::time::TicketTime;
 use serde::{Deserialize, Serialize};
 
 use super::account::{has_same_attributes, reload_attributes};
@@ -134,7 +134,7 @@ impl ActiveClient {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct TokenOrigin {
     service: i64,
-    issued_at: WallMs,
+    issued_at: TicketTime,
     /// Set when a refresh finds that the session's attributes are outdated. Userinfo and
     /// introspection must then query the source too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -151,7 +151,7 @@ pub struct PresentedToken<'a> {
     /// The scopes that were permitted and consented to.
     pub scopes: &'a [String],
     /// The expiry of the token itself, if it has one.
-    pub expires_at: Option<WallMs>,
+    pub expires_at: Option<TicketTime>,
 }
 
 /// Proof that a client may receive tokens for a user now.
@@ -166,7 +166,7 @@ pub struct AuthorizedGrant {
     /// The scopes of the token that the client is still permitted.
     pub scopes: Vec<String>,
     /// When the grant ends. A revocation is not remembered for longer.
-    pub expires_at: WallMs,
+    pub expires_at: TicketTime,
     /// The number of the refresh token that the client gets, if any.
     pub refresh_number: Option<u64>,
 }
@@ -597,7 +597,7 @@ pub fn authorize_client_token(
     context: &RequestContext<'_>,
     client: &ActiveClient,
     token: PresentedToken<'_>,
-    issued_at: WallMs,
+    issued_at: TicketTime,
 ) -> Result<AuthorizedClient, Denial> {
     let tickets = &context.sso.tickets;
     let origin = token.origin.unwrap_or(TokenOrigin {

@@ -10,9 +10,9 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::time::TicketTime;
 use http::{HeaderMap, HeaderValue};
 use serde::{Deserialize, Serialize};
 
@@ -89,10 +89,10 @@ pub(super) struct PendingMfa {
     /// The ticket time by which the login must be complete. Retries do not extend it. Release 0.1
     /// does not set it.
     #[serde(default)]
-    pub(super) deadline: Option<WallMs>,
+    pub(super) deadline: Option<TicketTime>,
     /// When the user authenticated, if the login hook has interrupted since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) authenticated_at: Option<WallMs>,
+    pub(super) authenticated_at: Option<TicketTime>,
     /// Earlier releases do not set it; see [`login_start`].
     #[serde(default)]
     start: Option<LoginStart>,
@@ -239,7 +239,7 @@ pub(super) async fn store_mfa_attempt(
     let json = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
     let max_bytes = MAX_SEALED_BYTES.min(sso.config.load().http.max_body.0 / 4);
     if pending.is_sealed && json.len() <= max_bytes {
-        let plaintext = [&tickets.now().to_be_bytes(), json.as_bytes()].concat();
+        let plaintext = [&tickets.now().as_millis().to_be_bytes(), json.as_bytes()].concat();
         let (ring, nonce) = (tickets.keyring(), sso.nonce());
         let sealing_context = SEALED_ATTEMPT_FEATURE.as_bytes();
         let sealed = SealedValue::seal(
@@ -273,7 +273,10 @@ pub(super) fn login_start(sso: &Sso, pending: &PendingMfa) -> LoginStart {
         let lifetime_ms = record.map_or(ENROLLMENT_LIFETIME.as_secs() * 1000, |record| {
             pending.lifetime_ms(&record)
         });
-        let prompted_at = pending.deadline.unwrap_or(0).saturating_sub(lifetime_ms);
+        let prompted_at = pending
+            .deadline
+            .unwrap_or(TicketTime::ZERO)
+            .saturating_sub(lifetime_ms);
         LoginStart::from_time(pending.authenticated_at.unwrap_or(prompted_at))
     })
 }
@@ -323,7 +326,7 @@ fn open_sealed_attempt(tickets: &Tickets, input: &str) -> Option<PendingMfa> {
     // Another node may be ahead by some milliseconds.
     let age = tickets
         .now()
-        .saturating_sub(WallMs::from_be_bytes(*created));
+        .millis_since(TicketTime::from_millis(u64::from_be_bytes(*created)));
     let pending: PendingMfa = serde_json::from_slice(json).ok()?;
     let is_witnessed = pending
         .witness
@@ -344,15 +347,22 @@ pub(super) fn attempt_cookie_value(context: &RequestContext<'_>) -> String {
     let is_recent = |value: &&str| {
         let created = value
             .get(..16)
-            .and_then(|created| WallMs::from_str_radix(created, 16).ok());
-        let age = created.and_then(|created| now.checked_sub(created));
+            .and_then(|created| u64::from_str_radix(created, 16).ok())
+            .map(TicketTime::from_millis);
+        let age = created.and_then(|created| now.checked_millis_since(created));
         value.len() == ATTEMPT_DIGITS
             && value.bytes().all(|digit| digit.is_ascii_hexdigit())
             && age.is_some_and(|age| u128::from(age) < ENROLLMENT_LIFETIME.as_millis())
     };
     let existing = cookies::values(context.headers, ATTEMPT_COOKIE).find(is_recent);
     existing.map_or_else(
-        || format!("{now:016x}{}", hex::encode(context.sso.rng.bytes::<16>())),
+        || {
+            format!(
+                "{:016x}{}",
+                now.as_millis(),
+                hex::encode(context.sso.rng.bytes::<16>())
+            )
+        },
         str::to_owned,
     )
 }

@@ -1,6 +1,5 @@
 //! A login whose first factor has been verified, but which has no session yet.
 
-use castor_proto::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
 use crate::factors::record::MAX_LOGIN_AGE_MS;
@@ -10,6 +9,7 @@ use crate::sign_in::gate::{
 use crate::sign_in::request::RequestContext;
 use castor_authn::ExpiryWarning;
 use castor_cluster::tickets::{PreviousSession, Session};
+use castor_proto::time::TicketTime;
 use castor_user::User;
 use castor_web::cookies;
 use castor_web::pages::FactorNotice;
@@ -29,7 +29,7 @@ pub(super) struct AuthenticatedLogin {
     pub(super) interstitial: Option<Interstitial>,
     pub(super) idp_requests: IdpRequests,
     /// When the user authenticated, if the login hook has interrupted since. Unlike `earlier`, it needs no session.
-    pub(super) authenticated_at: Option<WallMs>,
+    pub(super) authenticated_at: Option<TicketTime>,
 }
 
 impl AuthenticatedLogin {
@@ -115,7 +115,7 @@ pub(super) fn login_from_session(
         .sso
         .tickets
         .now()
-        .saturating_sub(tgt.authentication_time().unwrap_or(0));
+        .millis_since(tgt.authentication_time().unwrap_or(TicketTime::ZERO));
     if age > MAX_LOGIN_AGE_MS
         && !has_duo(&context.sso.config.load())
         && !is_mfa_protected(context.sso, &tgt.principal.name)

@@ -4,6 +4,7 @@
 use castor_factors::webauthn::Challenge;
 use castor_proto::codec;
 use castor_proto::seal::base64url;
+use castor_proto::time::WallMs;
 
 use castor_cluster::tickets::{AcceptorSet, Tickets};
 
@@ -15,7 +16,7 @@ const MAX_DECIDERS_BYTES: usize = 256;
 /// When a challenge was issued, and which nodes decide whether it was used (rule 42).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ChallengeParams {
-    pub(super) issued_at: u64,
+    pub(super) issued_at: WallMs,
     pub(super) deciders: AcceptorSet,
 }
 
@@ -80,7 +81,7 @@ impl ChallengeParams {
             }
         };
         hasher
-            .update(&self.issued_at.to_be_bytes())
+            .update(&self.issued_at.as_millis().to_be_bytes())
             .update(execution.as_bytes());
         hasher.finalize().into()
     }
@@ -102,7 +103,7 @@ mod tests {
             AcceptorSet::Members(vec![member; 3])
         };
         let all = [AcceptorSet::Voters, members(1), members(2)].map(|deciders| ChallengeParams {
-            issued_at: 7,
+            issued_at: WallMs::from_millis(7),
             deciders,
         });
         for params in &all {

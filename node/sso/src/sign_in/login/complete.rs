@@ -2,8 +2,8 @@
 //! redirects to the service.
 
 use axum::response::Response;
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketId;
+use castor_proto::time::TicketTime;
 
 use super::authenticated::{AuthenticatedLogin, Interstitial};
 use super::consent::missing_consent;
@@ -145,10 +145,10 @@ fn earlier_upstream_login(tickets: &Tickets, user: &User) -> Option<PreviousSess
         .filter(|upstream| !upstream.is_fresh)?;
     let age_ms = upstream
         .authenticated_at
-        .map_or(0, |date| tickets.date_now().saturating_sub(date));
+        .map_or(0, |date| tickets.date_now().millis_since(date));
     Some(PreviousSession {
         authenticated_at: tickets.now().saturating_sub(age_ms),
-        hard_expiry: u64::MAX,
+        hard_expiry: TicketTime::MAX,
     })
 }
 
@@ -276,10 +276,10 @@ async fn replace_session(context: &RequestContext<'_>, old: Session, new: &Sessi
 }
 
 /// Describes an earlier authentication that has no session to limit its lifetime.
-fn earlier_without_session(authenticated_at: WallMs) -> PreviousSession {
+fn earlier_without_session(authenticated_at: TicketTime) -> PreviousSession {
     PreviousSession {
         authenticated_at,
-        hard_expiry: u64::MAX,
+        hard_expiry: TicketTime::MAX,
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use castor_proto::ids::WallMs;
 use tokio::time::timeout;
 
 use crate::consents::{CONSENT_FEATURE, ConsentRequest, strip_notice_prefix};
@@ -10,6 +9,7 @@ use crate::sign_in::gate::identify;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginTarget;
 use castor_audit::AuditAction;
+use castor_proto::time::TicketTime;
 use castor_services::user_view::UserView;
 use castor_user::{AccountId, User};
 use castor_util::boxed;
@@ -22,7 +22,7 @@ pub(super) async fn missing_consent(
     context: &RequestContext<'_>,
     target: &LoginTarget,
     user: &User,
-    authenticated_at: WallMs,
+    authenticated_at: TicketTime,
 ) -> Option<ConsentRequest> {
     // An older node could not process the consent form.
     if !context.sso.tickets.all_support_format(CONSENT_FEATURE) {

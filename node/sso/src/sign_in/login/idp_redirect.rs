@@ -97,7 +97,7 @@ pub(super) async fn recheck_upstream_login(
     };
     let attempt = UpstreamAttempt::with_request(authn_request, auth.idp_requests.factor);
     let now = context.sso.tickets.date_now();
-    let age = login.authenticated_at.map(|date| now.saturating_sub(date));
+    let age = login.authenticated_at.map(|date| now.millis_since(date));
     let follow_up = required_follow_up(context, &provider, request, &attempt, auth, age, false);
     send_follow_up(context, &provider, request, &attempt, follow_up).await
 }

@@ -5,8 +5,8 @@
 //! the user has met its conditions.
 
 use axum::response::{IntoResponse as _, Response};
-use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
+use castor_proto::time::TicketTime;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub(super) struct PendingInterrupt {
 pub(super) struct InterruptProgress {
     pub(super) resumed: ResumedInterrupt,
     /// In ticket time. No further interrupt extends it.
-    deadline: WallMs,
+    deadline: TicketTime,
 }
 
 /// What is created once the hook allows it.
@@ -80,7 +80,7 @@ pub(super) struct SuspendedLogin {
     interstitial: Option<Interstitial>,
     #[serde(rename = "asked_of_idp")]
     idp_requests: IdpRequests,
-    authenticated_at: WallMs,
+    authenticated_at: TicketTime,
     /// The digest of the user's factors, or `None` if they were unreadable.
     factors: Option<String>,
     /// Earlier releases do not set it.
@@ -122,7 +122,7 @@ async fn render_interrupt(
     request: &LoginRequest,
     page: &Interrupt,
     waiting: InterruptedStep,
-    deadline: WallMs,
+    deadline: TicketTime,
 ) -> Response {
     let Some(execution) = seal_flow(context.sso, &request.flow) else {
         return context.error(ErrorPageKind::BadRequest);
@@ -311,7 +311,7 @@ pub(super) fn suspend_login(
 /// Returns whether the factor of a suspended login has neither expired nor been revoked.
 fn is_factor_still_valid(context: &RequestContext<'_>, user: &User) -> bool {
     let (login, now) = (&user.login, context.sso.tickets.now());
-    let age = now.saturating_sub(login.factor_time().unwrap_or(now));
+    let age = now.millis_since(login.factor_time().unwrap_or(now));
     if context
         .sso
         .config

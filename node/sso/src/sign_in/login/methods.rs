@@ -15,6 +15,7 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Tickets;
 use castor_config::Config;
 use castor_factors::webauthn::CredentialUse;
+use castor_proto::time::TicketTime;
 use castor_services::participation::SessionFacts;
 use castor_services::rules::is_listed_or_wildcard;
 use castor_upstream::{NAME_PARAMETER, UpstreamProvider};
@@ -45,8 +46,8 @@ pub(super) fn requires_fresh_login(
     anonymous.login.method = LoginMethod::from_idp_name(provider.name());
     let old_session = SessionFacts {
         principal: &anonymous,
-        authenticated_at: 0,
-        last_used: 0,
+        authenticated_at: TicketTime::ZERO,
+        last_used: TicketTime::ZERO,
         now: tickets.now(),
     };
     let target = request.target.as_ref();

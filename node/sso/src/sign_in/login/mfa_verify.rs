@@ -29,6 +29,7 @@ use crate::sign_in::refused_factor::{self, SubmittedFactor};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_audit::{AuditAction, RefusalDetails};
 use castor_cluster::tickets::PreviousSession;
+use castor_proto::time::WallMs;
 use castor_services::factors::{BYPASS_CODE_AUDIT_NAME, Factor};
 use castor_user::FactorProof;
 use castor_web::pages::{FactorField, FactorNotice, LoginFailure};
@@ -55,7 +56,7 @@ struct VerifiedFactor<'a> {
     earlier: Option<PreviousSession>,
     interstitial: Option<Interstitial>,
     /// Set if a bypass code was used in place of the factor.
-    bypass_expiry: Option<u64>,
+    bypass_expiry: Option<WallMs>,
 }
 
 pub(super) async fn accept_mfa_form(

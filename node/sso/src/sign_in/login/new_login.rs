@@ -5,9 +5,9 @@
 //! While the page is displayed, a cookie records which session was created for which service. It is
 //! used once and expires after a few minutes.
 
-use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyPurpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::time::TicketTime;
 use http::{HeaderMap, HeaderValue};
 
 use super::session::live_session;
@@ -36,7 +36,11 @@ pub(super) fn new_login_cookie(
     target: &LoginTarget,
 ) -> Option<HeaderValue> {
     let tickets = &sso.tickets;
-    let plaintext = [&tickets.now().to_be_bytes()[..], &binding(session, target)].concat();
+    let plaintext = [
+        &tickets.now().as_millis().to_be_bytes()[..],
+        &binding(session, target),
+    ]
+    .concat();
     let (ring, nonce) = (tickets.keyring(), sso.nonce());
     let sealed =
         SealedValue::seal(&ring, KeyPurpose::LoginFlow, CONTEXT, nonce, &plaintext).ok()?;
@@ -58,7 +62,7 @@ pub(super) fn is_new_login(
         let (created, sealed_binding) = plaintext.split_first_chunk()?;
         let age = tickets
             .now()
-            .saturating_sub(WallMs::from_be_bytes(*created));
+            .millis_since(TicketTime::from_millis(u64::from_be_bytes(*created)));
         Some(sealed_binding == binding(session, target) && age <= MAX_LOGIN_AGE_MS)
     };
     let mut values = cookies::values(context.headers, COOKIE);

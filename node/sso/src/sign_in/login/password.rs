@@ -227,7 +227,7 @@ fn is_form_revoked(sso: &Sso, username: &str, execution: &str) -> bool {
         execution,
         &replica.keyring(),
         now,
-        now.saturating_sub(revoked_at),
+        now.millis_since(revoked_at),
     )
     .is_err()
 }

@@ -85,6 +85,6 @@ pub(super) fn offers_warn(config: &Config) -> bool {
 /// Returns the cookie lifetime of a remember-me session, in seconds. Other cookies last until
 /// the browser closes.
 fn cookie_max_age(tickets: &Tickets, session: &Session) -> Option<u64> {
-    let remaining = session.hard_expiry.saturating_sub(tickets.now()) / 1000;
+    let remaining = session.hard_expiry.millis_since(tickets.now()) / 1000;
     session.tgt.remember_me.then_some(remaining)
 }

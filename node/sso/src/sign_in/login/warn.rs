@@ -22,6 +22,7 @@ use crate::consents::{ConsentRequest, strip_notice_prefix};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{LoginTarget, NoTicketReason};
 use castor_cluster::tickets::Session;
+use castor_proto::time::TicketTime;
 use castor_services::access::AccessDecision;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_url::Url;
@@ -86,7 +87,7 @@ async fn required_prompt(
         context,
         target,
         &tgt.principal,
-        tgt.authentication_time().unwrap_or(0),
+        tgt.authentication_time().unwrap_or(TicketTime::ZERO),
     );
     match (release.await, consent) {
         (Some(release), ConsentResponse::Given(digest)) if digest == Some(release.digest()) => {

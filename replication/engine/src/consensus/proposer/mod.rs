@@ -12,6 +12,7 @@ use std::sync::Arc;
 use castor_proto::ids::{Ballot, ClaimId, Member, NodeName};
 use castor_proto::message::{PeerMessage, Vote, VoteRefusal, VoteRequest};
 use castor_proto::ticket::{BodySummary, TicketBody, TicketKey};
+use castor_proto::time::TicketTime;
 
 use crate::config::{DelayBounds, Micros};
 use crate::timers::Timer;
@@ -533,7 +534,9 @@ impl Engine {
         }
         let state = self.single_use.get(&op.key);
         let decided_at = state.and_then(|state| state.decided).map(|(_, at)| at);
-        let age = self.ticket_time().saturating_sub(decided_at.unwrap_or(0));
+        let age = self
+            .ticket_time()
+            .millis_since(decided_at.unwrap_or(TicketTime::ZERO));
         let outcome = match (was_known, age <= self.config.replay_ms) {
             (false, _) => ClaimOutcome::Won(Arc::clone(body)),
             (true, true) => ClaimOutcome::Replayed(Arc::clone(body)),

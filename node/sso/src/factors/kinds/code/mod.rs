@@ -15,6 +15,7 @@ use crate::factors::record::{AddAuthenticatorError, MfaRecord, sanitize_name};
 use crate::factors::{CodeVerification, MfaManager};
 use castor_cluster::tickets::{AcceptorSet, SingleUseOutcome};
 use castor_config::Config;
+use castor_proto::time::WallMs;
 use castor_util::clock;
 
 /// The TOTP kind of factor.
@@ -28,8 +29,8 @@ pub struct TotpAuthenticator {
     pub id: String,
     /// The name that the user chose.
     pub name: String,
-    /// The time of enrollment, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time of enrollment.
+    pub since: WallMs,
     /// The secret in Base32, or [`TOKEN_PREFIX`] followed by a serial number.
     secret: String,
 }
@@ -40,7 +41,7 @@ const TOKEN_PREFIX: &str = "token:";
 
 impl TotpAuthenticator {
     /// Creates the entry that refers to a hardware token in its holder's record.
-    pub(in crate::factors) fn for_hardware_token(id: String, serial: &str, since: u64) -> Self {
+    pub(in crate::factors) fn for_hardware_token(id: String, serial: &str, since: WallMs) -> Self {
         Self {
             id,
             name: sanitize_name(&format!("Token {serial}"), "Token"),
@@ -78,8 +79,8 @@ impl std::fmt::Debug for TotpAuthenticator {
 pub struct ImportedTotp {
     /// The name that the user chose.
     pub name: String,
-    /// The original time of enrollment, if known, in milliseconds since the Unix epoch.
-    pub since: Option<u64>,
+    /// The original time of enrollment, if known.
+    pub since: Option<WallMs>,
     /// The shared secret, in Base32.
     pub secret: String,
 }
@@ -273,7 +274,7 @@ fn issuer(context: &FactorContext<'_>) -> String {
 
 impl MfaManager {
     /// Creates an authenticator with a random id.
-    pub fn new_totp(&self, name: &str, since: u64, secret: &TotpSecret) -> TotpAuthenticator {
+    pub fn new_totp(&self, name: &str, since: WallMs, secret: &TotpSecret) -> TotpAuthenticator {
         TotpAuthenticator {
             id: hex::encode(self.rng.bytes::<16>()),
             name: sanitize_name(name, "App"),

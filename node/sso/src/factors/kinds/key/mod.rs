@@ -21,6 +21,7 @@ use crate::factors::{CodeVerification, MfaManager, record_id};
 use castor_audit::AuditAction;
 use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
+use castor_proto::time::WallMs;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
@@ -41,8 +42,8 @@ pub struct WebauthnFactor;
 pub struct SecurityKey {
     /// The name that the user chose.
     pub name: String,
-    /// The time of enrollment, in milliseconds since the Unix epoch.
-    pub since: u64,
+    /// The time of enrollment.
+    pub since: WallMs,
     /// The public key credential.
     pub credential: WebauthnCredential,
     /// Whether it can be used without a password. Older releases drop this field.
@@ -50,7 +51,7 @@ pub struct SecurityKey {
     pub is_passkey: bool,
     /// The last passwordless login, accurate to a day, in milliseconds since the Unix epoch.
     #[serde(rename = "used", default, skip_serializing_if = "Option::is_none")]
-    pub last_used: Option<u64>,
+    pub last_used: Option<WallMs>,
 }
 
 /// A security key that is imported from another server.
@@ -59,8 +60,8 @@ pub struct SecurityKey {
 pub struct ImportedSecurityKey {
     /// The name that the user chose.
     pub name: String,
-    /// The original time of enrollment, if known, in milliseconds since the Unix epoch.
-    pub since: Option<u64>,
+    /// The original time of enrollment, if known.
+    pub since: Option<WallMs>,
     /// The user handle, in hexadecimal. It must be preserved, because a passkey sends it at every
     /// login.
     pub handle: String,

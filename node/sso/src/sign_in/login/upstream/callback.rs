@@ -251,7 +251,7 @@ fn login_from_claims(
     let mut principal = to_principal(user.account);
     let authenticated_at = claims
         .authenticated_at
-        .map(|date| u64::try_from(date.as_millisecond()).unwrap_or(0));
+        .map(castor_util::clock::from_timestamp);
     let is_fresh = provider.is_fresh(&attempt.request, claims);
     let aliases = claims.aliases.iter().cloned().chain(attempt_alias(
         context.headers,
@@ -285,7 +285,7 @@ fn login_from_claims(
             principal.login.set_factor_time(
                 tickets
                     .now()
-                    .saturating_sub(tickets.date_now().saturating_sub(date)),
+                    .saturating_sub(tickets.date_now().millis_since(date)),
             );
         }
     }
