@@ -15,7 +15,7 @@ pub(crate) fn current_step() -> u64 {
 pub(crate) fn wait_for_step_after(step: u64) {
     let limit = Duration::from_secs(3 * STEP_SECONDS);
     wait::until("another code is shown", limit, || {
-        (self::current_step() > step).then_some(())
+        (current_step() > step).then_some(())
     });
 }
 
