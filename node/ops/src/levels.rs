@@ -138,11 +138,11 @@ impl LogLevels {
         for moves in log_targets::MOVES {
             let before = levels.clone();
             // Sorted, so that a module gets its level before its submodules are compared with it.
-            let old_names: BTreeMap<String, &str> = moves
-                .iter()
-                .map(|(old, _)| *old)
-                .chain(before.keys().flatten().map(String::as_str))
-                .filter_map(|old| Some((log_targets::apply_moves(moves, old)?, old)))
+            let old_names: BTreeMap<String, &str> = before
+                .keys()
+                .flatten()
+                .filter_map(|old| Some((log_targets::apply_moves(moves, old)?, old.as_str())))
+                .chain(moves.iter().map(|&(old, new)| (new.to_owned(), old)))
                 .collect();
             for (new, old) in old_names {
                 // A filter for the new name takes precedence over one for the old name.

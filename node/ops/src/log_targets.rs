@@ -3,6 +3,7 @@
 //! A log target is a module path. When you move or rename a module that logs, add a row here.
 
 /// Pairs of an old and a new module path. Submodules move with their parent, unless they are listed.
+/// A module that was split has a row for each part.
 pub(crate) type ModuleMoves = &'static [(&'static str, &'static str)];
 
 /// Oldest first. A module can have moved several times.
@@ -71,7 +72,9 @@ const RENAMED_IN_0_3: ModuleMoves = &[
     ("castor_sso::sign_in::gate::program", "castor_sso::sign_in::gate::api_client"),
     ("castor_sso::sign_in::login::ask_factor", "castor_sso::sign_in::login::mfa_prompt"),
     ("castor_sso::sign_in::login::factor", "castor_sso::sign_in::login::mfa_verify"),
+    ("castor_sso::sign_in::login::factor", "castor_sso::sign_in::login::attempt"),
     ("castor_sso::sign_in::login::first_factor", "castor_sso::sign_in::login::enrollment"),
+    ("castor_sso::sign_in::login::grant", "castor_sso::sign_in::login::pages"),
     ("castor_sso::sign_in::login::let_in", "castor_sso::sign_in::login::complete"),
     ("castor_sso::sign_in::login::upstream::answer", "castor_sso::sign_in::login::upstream::callback"),
 ];
