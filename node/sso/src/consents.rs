@@ -152,7 +152,13 @@ impl ConsentRecord {
     pub fn decode(content: &str) -> Result<Self, ConsentReadError> {
         let bytes = URL_SAFE_NO_PAD.decode(content)?;
         let json = decompress_to_vec_with_limit(&bytes, MAX_RECORD_BYTES)
-            .map_err(ConsentReadError::Decompress)?;
+            // The partial output has user data, which must not reach a log.
+            .map_err(|error| {
+                ConsentReadError::Decompress(DecompressError {
+                    output: Vec::new(),
+                    ..error
+                })
+            })?;
         Ok(serde_json::from_slice(&json)?)
     }
 
