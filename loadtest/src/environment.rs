@@ -14,8 +14,8 @@ pub struct RunEnvironment {
     pub time: String,
     /// Command line as given, with masked passwords.
     pub command: String,
-    /// Commit of the working directory, with `+changes` when it has any; elsewhere the commit that this
-    /// program was built from, if the build named it.
+    /// Commit of the working directory, with `+changes` if it is dirty. Outside a repository, the
+    /// commit that this program was built from, if known.
     pub commit: String,
     /// Version of this program.
     pub version: String,

@@ -95,7 +95,7 @@ impl Harness {
     /// login form.
     ///
     /// # Errors
-    /// [`UnhealthyError`], with the reason.
+    /// Returns [`UnhealthyError`] if a check fails.
     pub async fn preflight(&self) -> anyhow::Result<()> {
         let nodes = self.cluster.nodes.iter();
         for node in nodes.filter(|node| !node.ops_url.is_empty()) {
@@ -123,7 +123,7 @@ impl Harness {
     /// of the first `services` services.
     ///
     /// # Errors
-    /// [`UnhealthyError`], with the reason.
+    /// Returns [`UnhealthyError`] if a check fails.
     pub async fn check_login_forms(
         &self,
         client: &HttpClient,

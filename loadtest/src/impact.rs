@@ -29,7 +29,7 @@ pub enum LoginProtocol {
     Saml,
     /// CAS, with a password and a TOTP code.
     Mfa,
-    /// The same at a site that the fault leaves without the MFA quorum.
+    /// An MFA login at a site that the fault leaves without the MFA quorum.
     MfaWithoutQuorum,
 }
 
@@ -91,7 +91,7 @@ pub enum UserEffect {
     Failed(LoginStep),
 }
 
-/// One effect, with its request.
+/// An effect on a user, and the request that caused it.
 #[derive(Debug, Clone, Copy)]
 pub struct ImpactEvent {
     pub protocol: LoginProtocol,
@@ -134,7 +134,7 @@ impl ReplyKind {
         let is_text = content_type.is_some_and(|value| value == "text/plain");
         match response.status.as_u16() {
             status @ (502 | 504) => Self::ProxyError(status),
-            // The shipped configuration turns 502 into a 503 of plain text.
+            // The shipped configuration turns 502 into a plain-text 503.
             503 if is_text => Self::ProxyError(503),
             status => Self::Status(status),
         }
@@ -205,7 +205,7 @@ impl ImpactCounts {
     }
 
     fn add(&mut self, event: &ImpactEvent) {
-        // Every protocol that ran appears in both maps, also with 0.
+        // Every protocol that ran appears in both maps, even with a count of 0.
         let served = self.served.entry(event.protocol).or_default();
         let failed = self.failed.entry(event.protocol).or_default();
         match event.effect {

@@ -70,7 +70,7 @@ mod tests {
         let mut recent = RecentTickets::with_capacity(2);
         assert!(recent.insert("ST-1") && recent.insert("ST-2") && !recent.insert("ST-1"));
         assert!(recent.insert("ST-3") && !recent.insert("ST-2"));
-        assert!(recent.insert("ST-1"), "the oldest is forgotten");
+        assert!(recent.insert("ST-1"), "the oldest ticket was evicted");
         assert!(recent.hashes.len() <= 2 && recent.order.len() <= 2);
     }
 }

@@ -90,7 +90,7 @@ impl NegativeProbes {
         Ok(())
     }
 
-    /// Starts no further attempts; running ones are finished.
+    /// Stops starting attempts and waits for those in flight.
     pub async fn stop(mut self) {
         self.workers.stop().await;
     }
@@ -222,7 +222,7 @@ impl ProbeContext {
         }
     }
 
-    /// The same id with one character of its random part changed.
+    /// Returns `id` with one character of its random part changed.
     fn forge(&self, id: &str) -> String {
         let prefix_len = id.splitn(3, '-').take(2).map(|part| part.len() + 1).sum();
         let count = u64::try_from(id.len().saturating_sub(prefix_len)).unwrap_or(0);

@@ -184,7 +184,8 @@ impl ProgressSnapshot {
         }
     }
 
-    /// From the mean rate so far; unknown before the first step.
+    /// Estimates the remaining time. For a phase of steps, this uses the mean rate so far and is
+    /// `None` before the first step.
     fn remaining(&self) -> Option<Duration> {
         match self.length {
             PhaseLength::Time(time) => Some(time.saturating_sub(self.elapsed)),
@@ -209,7 +210,7 @@ impl ProgressSnapshot {
     }
 }
 
-/// `12s`, `3m05s`, `2h07m`.
+/// Formats a duration as `12s`, `3m05s` or `2h07m`.
 fn format_duration(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),

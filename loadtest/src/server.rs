@@ -18,7 +18,7 @@ const SYSTEM_CA_BUNDLES: [&str; 3] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Any CAS server, and who signs in there.
+/// Arguments that select any CAS server and its test accounts.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ServerArgs {
     /// The server, with its context path, such as `https://sso.example.org/cas`

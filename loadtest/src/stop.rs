@@ -16,15 +16,15 @@ const INTERRUPTED_EXIT_CODE: i32 = 130;
 pub struct StopSignal(watch::Sender<bool>);
 
 impl StopSignal {
-    /// A flag that only [`StopSignal::set`] sets.
+    /// Creates a flag that only [`StopSignal::set`] sets.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A flag that SIGINT and SIGTERM set as well. Only inside an async runtime, once per program.
+    /// Creates a flag that SIGINT and SIGTERM also set. Call this once, inside an async runtime.
     ///
     /// # Errors
-    /// When the program cannot listen for the signals.
+    /// Fails if the signal handlers cannot be installed.
     pub fn on_signals() -> std::io::Result<Self> {
         let stop = Self::new();
         let mut interrupt = signal(SignalKind::interrupt())?;

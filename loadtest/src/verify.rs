@@ -26,7 +26,7 @@ pub enum FailureKind {
     ValidatedTwice,
     /// The same ticket was issued twice.
     IssuedTwice,
-    /// Of several validations of one valid ticket none succeeded.
+    /// All concurrent validations of a valid ticket failed.
     NeverValidated,
     /// A valid ticket was refused.
     Refused,

@@ -351,7 +351,7 @@ pub async fn validate(
     validate_at_endpoint("serviceValidate", harness, base, service, ticket).await
 }
 
-/// As [`validate`], at another endpoint of the same server.
+/// Like [`validate`], but at another endpoint of the same server.
 pub async fn validate_at_endpoint(
     endpoint: &str,
     harness: &Harness,
@@ -364,7 +364,7 @@ pub async fn validate_at_endpoint(
     record_validation(harness, base, service, ticket, harness.client.call(request)).await
 }
 
-/// Validates `ticket` at `base` on a connection leased before, with an additional header.
+/// Validates `ticket` at `base` on a leased connection, with an optional extra header.
 pub async fn validate_on_connection(
     harness: &Harness,
     lease: LeasedConnection,

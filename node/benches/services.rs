@@ -59,7 +59,7 @@ fn urls(kind: &str, count: u64) -> Vec<String> {
             2 => format!("https://portal.example.edu/app{n}/start?lang=en"),
             _ => format!("https://app{n}.example.edu/start?lang=en&x=y"),
         },
-        "the last, for all" => format!("https://host{n}.example.edu/start?lang=en"),
+        "the catch-all" => format!("https://host{n}.example.edu/start?lang=en"),
         _ => format!("https://host{n}.elsewhere.org/start?lang=en"),
     };
     // Use each kind of pattern equally often, regardless of the registry's size.
@@ -89,7 +89,7 @@ fn main() {
     let ((small, _), (large, build_ms)) = (build_registry(10), build_registry(count));
     println!("{count} definitions: index built in {build_ms:.1} ms");
     let mut worst: f64 = 0.0;
-    for kind in ["one of the definitions", "the last, for all", "none"] {
+    for kind in ["one of the definitions", "the catch-all", "none"] {
         let (small_urls, large_urls) = (urls(kind, 10), urls(kind, count));
         let tried = large_urls.iter().map(|url| large.search(url).tried).max();
         let (mut small_ns, mut large_ns) = (Vec::new(), Vec::new());
@@ -107,7 +107,7 @@ fn main() {
         );
     }
     if worst > MAX_RATIO {
-        println!("more than {MAX_RATIO} times as much");
+        println!("more than {MAX_RATIO} times slower");
         std::process::exit(1);
     }
 }

@@ -17,7 +17,7 @@ use castor_util::clock::{Clock, Rng};
 /// Waits before rechecking invalid files, which may still be being written.
 #[expect(
     clippy::disallowed_methods,
-    reason = "nothing tells when a file is complete"
+    reason = "no event signals that a file is completely written"
 )]
 fn pause_before_retry() {
     std::thread::sleep(Duration::from_secs(1));
@@ -86,8 +86,8 @@ fn serve(loaded: LoadedConfig, logging: Logging) -> CommandResult {
 }
 
 /// Disables transparent huge pages, which some kernels use by default. For each one, the kernel
-/// compacts memory and zeroes 2 MiB. That took a third of a node's bootstrap time, and a seventh
-/// more memory.
+/// compacts memory and zeroes 2 MiB. This accounted for a third of a node's bootstrap time, and
+/// increased memory use by a seventh.
 fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "cannot switch off huge pages");

@@ -110,7 +110,7 @@ fn tickets(criterion: &mut Criterion) {
     criterion.bench_function("ticket/decode a session", |b| {
         b.iter(|| TicketBody::decode(black_box(&bytes)).unwrap());
     });
-    criterion.bench_function("ticket/judge a session without copying it", |b| {
+    criterion.bench_function("ticket/validate a session without copying it", |b| {
         b.iter(|| BodySummary::decode(black_box(&bytes)).unwrap());
     });
     criterion.bench_function("entry/join a new session", |b| {
@@ -121,7 +121,7 @@ fn tickets(criterion: &mut Criterion) {
             BatchSize::SmallInput,
         );
     });
-    criterion.bench_function("entry/join what is there", |b| {
+    criterion.bench_function("entry/join an identical entry", |b| {
         let mut stored = entry.clone();
         b.iter(|| stored.join(black_box(&entry)));
     });
@@ -201,14 +201,14 @@ fn envelopes(criterion: &mut Criterion) {
     group.finish();
     let (digest, key) = ([6; 32], signer.public_key());
     let signature = signer.sign(SignatureDomain::Envelope, &digest).unwrap();
-    criterion.bench_function("signature/sign, whatever the batch", |b| {
+    criterion.bench_function("signature/sign, any batch size", |b| {
         b.iter(|| {
             signer
                 .sign(SignatureDomain::Envelope, black_box(&digest))
                 .unwrap()
         });
     });
-    criterion.bench_function("signature/verify, whatever the batch", |b| {
+    criterion.bench_function("signature/verify, any batch size", |b| {
         b.iter(|| {
             sign::verify(
                 &key,

@@ -47,7 +47,7 @@ impl<T: for<'de> SchemaRead<'de, ReadConfig, Dst = T>> Decode for T {}
 #[must_use]
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
     let result = serialize(value, WriteConfig::new());
-    debug_assert!(result.is_ok(), "the unlimited configuration does not fail");
+    debug_assert!(result.is_ok(), "encoding without limits cannot fail");
     result.unwrap_or_default()
 }
 

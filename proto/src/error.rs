@@ -42,9 +42,9 @@ pub enum FrameError {
     /// The announced payload is longer than this stream allows. No memory was allocated for it.
     #[error("a frame announces {len} bytes, the limit here is {max}")]
     Oversize {
-        /// Bytes announced.
+        /// The announced payload length, in bytes.
         len: u32,
-        /// Limit of this stream, bytes.
+        /// The limit for this stream, in bytes.
         max: usize,
     },
     /// The frame's kind does not belong on this stream.
@@ -83,7 +83,7 @@ pub enum OpenError {
     /// Made for another cluster.
     #[error("the envelope belongs to another cluster")]
     Cluster,
-    /// The link's peer has another name or incarnation than the sender in the header.
+    /// The sender's name or incarnation in the header does not match the link's peer.
     #[error("the envelope names another sender than the link's peer")]
     Sender,
     /// Made for another node.
@@ -136,7 +136,7 @@ pub enum SealError {
     TooLarge {
         /// The payload size in bytes.
         len: usize,
-        /// Limit, bytes.
+        /// The limit, in bytes.
         max: usize,
     },
     /// A node name is longer than the header can carry.

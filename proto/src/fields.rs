@@ -45,7 +45,7 @@ pub enum FieldError {
     /// More than [`MAX_FIELDS`].
     #[error("more than {MAX_FIELDS} fields")]
     TooMany,
-    /// One is longer than [`MAX_FIELD_BYTES`].
+    /// A field is longer than [`MAX_FIELD_BYTES`].
     #[error("field {0} is longer than {MAX_FIELD_BYTES} bytes")]
     TooLong(u16),
     /// Two fields have the same number.
@@ -63,7 +63,7 @@ impl Fields {
     /// Creates the fields from a list in any order.
     ///
     /// # Errors
-    /// [`FieldError::TooMany`], [`FieldError::TooLong`] or [`FieldError::Repeated`].
+    /// Returns [`FieldError::TooMany`], [`FieldError::TooLong`] or [`FieldError::Repeated`].
     pub fn new(mut fields: Vec<ExtensionField>) -> Result<Self, FieldError> {
         fields.sort_by_key(|field| field.number);
         let fields = Self(fields);

@@ -188,7 +188,7 @@ impl FrameDecoder {
     /// Call this when the stream has ended.
     ///
     /// # Errors
-    /// [`FrameError::Truncated`] when it ended inside a frame.
+    /// Returns [`FrameError::Truncated`] if the stream ended inside a frame.
     pub fn finish(&self) -> Result<(), FrameError> {
         match &self.failed {
             Some(error) => Err(error.clone()),
@@ -278,10 +278,14 @@ mod tests {
             );
             assert!(
                 decoder.buffer.capacity() <= bytes.len(),
-                "nothing is set aside for it"
+                "no memory is reserved for the frame"
             );
             decoder.push(&[0; 1000]);
-            assert_eq!(decoder.next_frame(), Err(error), "the stream stays refused");
+            assert_eq!(
+                decoder.next_frame(),
+                Err(error),
+                "the decoder must keep returning the error"
+            );
         }
     }
 

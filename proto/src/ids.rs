@@ -1,7 +1,7 @@
 //! The ids of nodes, processes and claims.
 //!
-//! Only newtypes: nothing here reads a clock or draws random numbers. Every `Debug` output is short enough
-//! for a log line and shows no secret.
+//! This module defines only types, and uses neither a clock nor a random source. Every `Debug`
+//! output is short enough for a log line and shows no secret.
 
 use std::fmt;
 use std::sync::Arc;

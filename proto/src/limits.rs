@@ -105,19 +105,19 @@ const _: () = assert!(
 );
 const _: () = assert!(
     MAX_BATCH_BYTES + MAX_ENTRY_BYTES <= MAX_DECODE_BYTES,
-    "a batch that was overshot by one largest entry still fits an envelope"
+    "a full batch plus one entry of maximum size must fit an envelope"
 );
 const _: () = assert!(
     MAX_BATCH_DELTAS * size_of::<crate::delta::Entry>() <= MAX_DECODE_BYTES,
-    "as many entries as a message may have pass the decoder's memory limit"
+    "a full batch of entries must fit the decoder's memory limit"
 );
 const _: () = assert!(
     MAX_BATCH_MESSAGES * size_of::<crate::message::PeerMessage>() <= MAX_DECODE_BYTES,
-    "as many messages as an envelope may have pass the decoder's memory limit"
+    "a full batch of messages must fit the decoder's memory limit"
 );
 const _: () = assert!(
     MAX_FAILURE_COUNTERS * size_of::<crate::failures::FailureCounter>() < MAX_BATCH_BYTES,
-    "counters of failed sign-ins fit a batch"
+    "counters of failed logins fit a batch"
 );
 const _: () = assert!(
     MAX_TICKET_BODY_BYTES < MAX_BATCH_BYTES,
@@ -129,7 +129,7 @@ const _: () = assert!(
 );
 const _: () = assert!(
     MAX_SERVICE_URL_BYTES < MAX_SEALED_VALUE_BYTES,
-    "and fits the login flow"
+    "a service URL fits the login flow"
 );
 const _: () = assert!(
     crate::ids::NodeName::MAX <= u8::MAX as usize,

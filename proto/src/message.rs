@@ -87,7 +87,7 @@ pub type BucketPairs = (u8, u32, Vec<(TicketKey, u128)>);
 /// One level of an anti-entropy comparison in wire version 2 (rule 19).
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub enum DigestComparison {
-    /// The digest of each of the 256 shards, counted from this bucket on.
+    /// The digest of each of the 256 shards, covering only this expiry bucket and later ones.
     Shards(u32, Vec<u128>),
     /// Digests of the expiry buckets of some shards.
     Buckets(Vec<(u8, Vec<(u32, u128)>)>),
@@ -119,7 +119,8 @@ pub enum PeerMessage {
     Subscribe {
         /// The request id.
         nonce: u64,
-        /// Highest sequence that the receiver has applied of this incarnation; 0 for none.
+        /// The highest sequence number of the origin's stream that the subscriber has applied; 0
+        /// for none.
         have: u64,
     },
     /// Response to `Subscribe`: the stream continues at `next`. Any deltas between `have` and
@@ -206,7 +207,7 @@ pub enum PeerMessage {
         /// `None` if the responder does not have the ticket.
         entry: Option<Entry>,
     },
-    /// Asks for a part of a shard (rule 20), from a node that has applied everything in `vector`.
+    /// Requests part of a shard (rule 20). The responder must have applied everything in `vector`.
     ShardRequest {
         /// The request id.
         rpc: u64,
@@ -264,7 +265,7 @@ pub enum PeerMessage {
         /// The request id.
         rpc: u64,
     },
-    /// Orders the receiver to exit, because its incarnation was seen going backward (rule 1).
+    /// Orders the receiver to exit, because its state appears to have been rolled back (rule 1).
     Fenced,
     /// One step of a digest round (rule 19).
     RoundRequest {
@@ -430,7 +431,7 @@ impl PeerMessage {
 }
 
 impl std::fmt::Debug for PeerMessage {
-    /// Shows only the lane, because bodies contain credentials.
+    /// Shows only the lane and a short digest, because bodies contain credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let digest = blake3::hash(&crate::codec::encode(self));
         let digest = hex::encode(&digest.as_bytes()[..4]);

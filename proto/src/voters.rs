@@ -1,6 +1,7 @@
 //! The voter list, what a node stores about it, and the messages that change it (rule 43).
 //!
-//! The encoded forms are on disks and on the wire, so fields and variants keep their order.
+//! These types are stored on disk and sent between nodes, so their fields and variants must not be
+//! reordered.
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::ids::{Ballot, Member, NodeName};
@@ -92,8 +93,8 @@ pub struct VoterList {
 }
 
 impl VoterList {
-    /// Returns a key that identifies and orders lists. Two initial lists meet when a standalone
-    /// node joins a cluster, and the longer one wins.
+    /// Returns a key that identifies and orders lists. When a standalone node joins a cluster, both
+    /// may have an initial list, and the longer one wins.
     pub fn rank(&self) -> (u64, u64, usize, &VoterSet) {
         (self.recoveries, self.epoch, self.names.len(), &self.names)
     }

@@ -91,7 +91,7 @@ fn engine(criterion: &mut Criterion) {
         (resident_bytes() - before) / SESSIONS - key_bytes
     );
     let mut next = 0_usize;
-    // Far from each other in memory, as the sessions of real requests are.
+    // Pick sessions that are far apart in memory, as real requests do.
     let mut next_key = || {
         next = (next + 7_919) % keys.len();
         keys[next]
@@ -112,7 +112,8 @@ fn engine(criterion: &mut Criterion) {
             claim(&mut node, ticket);
         });
     });
-    // After the single-use tickets, which end first, so that only sessions are forgotten here.
+    // The single-use tickets from above expire first, so this measures only the deletion of
+    // sessions.
     criterion.bench_function("engine/forget 512 sessions that end", |bencher| {
         bencher.iter_batched(
             || {
@@ -121,7 +122,7 @@ fn engine(criterion: &mut Criterion) {
                 for number in 0..EXPIRING_SESSIONS {
                     create(&mut node, number, SHORT_LIFETIME_MS);
                 }
-                // Up to just before the moment at which they may be forgotten.
+                // Advance to just before the sessions are due for deletion.
                 node.mono += (SHORT_LIFETIME_MS + 3_900) * 1_000;
                 let now = node.mono;
                 node.engine.handle(now_at(now), Input::Tick);

@@ -71,7 +71,7 @@ impl BenchCluster {
         assert_eq!(
             node.handle().store().len() as u64,
             sessions,
-            "{name} is complete"
+            "{name} has all sessions"
         );
         println!(
             "{name}: {sessions} sessions from {} donors in {:.2} s, {:.2} s of CPU, {:.1} us each",

@@ -1,4 +1,4 @@
-//! The life of one ticket in a cluster of three nodes, over QUIC on loopback.
+//! The lifecycle of a ticket in a cluster of three nodes, over QUIC on loopback.
 //!
 //! Run it with `cargo run -p castor-replication --example three_nodes`.
 

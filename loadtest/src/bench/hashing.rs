@@ -64,7 +64,7 @@ fn parse_cost(text: &str) -> anyhow::Result<Argon2Cost> {
     }
 }
 
-/// May be incomplete after an error.
+/// The benchmark's measurements, which may be incomplete after an error.
 #[derive(Default)]
 struct LoginBenchResults {
     /// Hashes per second, before and after the logins.

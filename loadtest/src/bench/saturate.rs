@@ -92,7 +92,7 @@ pub(super) async fn run_step(
     })
 }
 
-/// Never returns.
+/// Refreshes the progress display periodically. Never returns.
 async fn refresh_progress(progress: Option<&ProgressReporter>) {
     loop {
         clock::sleep(PROGRESS_INTERVAL).await;

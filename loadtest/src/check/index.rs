@@ -59,7 +59,7 @@ pub(super) struct IndexedSession {
     pub(super) logout_acknowledged: u64,
     /// When the last successful ticket request started.
     pub(super) last_ticket: Option<u64>,
-    /// First line that mentions it.
+    /// The first line that mentions the session.
     pub(super) line: u64,
 }
 

@@ -23,7 +23,7 @@ pub use verdict::CheckVerdict;
 
 use crate::cli::parsers;
 
-/// What is promised, and what is forgiven.
+/// The lifetimes, bounds and tolerances that a history is checked against.
 #[derive(Debug, Clone, Args)]
 pub struct CheckLimits {
     /// Service ticket lifetime. Defaults to the history's, or 10s

@@ -186,7 +186,7 @@ impl RuleChecker {
         }
     }
 
-    /// Handles a node that did not recognize a session that was not logged out.
+    /// Checks a response in which a node did not recognize a live session.
     fn check_unknown_session(&mut self, number: u64, started: u64, ended: u64, id: Symbol) {
         let session = &self.index.sessions[id as usize];
         let alive_until = session

@@ -52,7 +52,8 @@ impl FaultWindows {
         }
     }
 
-    /// Must be called after the last line. A fault without an end lasts forever.
+    /// Sorts and merges the spans. Call this after the last line. A fault without an end lasts
+    /// forever.
     pub fn close(&mut self) {
         for (name, started) in std::mem::take(&mut self.open) {
             self.spans.push(FaultSpan {

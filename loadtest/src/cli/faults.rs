@@ -26,7 +26,7 @@ pub(super) struct RunningClusterArgs {
     history: Option<PathBuf>,
 }
 
-/// On a running cluster, or on one of its own.
+/// Arguments of `faults`, which uses a running cluster or creates a new one.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,

@@ -15,7 +15,7 @@ use crate::report;
 use crate::run::RunRecord;
 use crate::run::file::write_atomically;
 
-/// Where the record and the reports go.
+/// Output files for the run record and the reports.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct OutputArgs {
     /// Write the record of the run to FILE, for castor-loadtest report. Without FILE, print the
@@ -30,7 +30,7 @@ pub(super) struct OutputArgs {
     markdown: Option<PathBuf>,
 }
 
-/// The same, and the history.
+/// Output files for the run record, the reports and the history.
 #[derive(Debug, Args)]
 pub(super) struct HistoryOutputArgs {
     #[command(flatten)]

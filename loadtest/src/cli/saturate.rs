@@ -27,7 +27,7 @@ use crate::server::{ServerArgs, ServerSelection};
 use crate::site::VirtualHosts;
 use crate::stop::StopSignal;
 
-/// What the commands here share.
+/// Arguments that the load benchmarks share.
 #[derive(Debug, Args)]
 pub(super) struct LoadArgs {
     #[command(flatten)]
@@ -232,7 +232,7 @@ pub(super) async fn constant(arguments: ConstantArgs) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Every record has a seed, even if its benchmark makes no random choices.
+/// Detects the environment. Every record has a seed, even if its benchmark makes no random choices.
 fn detect_environment() -> RunEnvironment {
     RunEnvironment::detect(clock::fresh_seed())
 }

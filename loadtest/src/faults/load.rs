@@ -22,7 +22,7 @@ use crate::schedule::{RequestSchedule, ScheduleSlot, SlotWorker, WorkerPool};
 use crate::verify::{self, ResponseTally};
 use crate::virtual_user::{VirtualUser, validate};
 
-/// Further logins are verified, but their sessions are not checked later.
+/// Logins beyond this limit are verified, but their sessions are not checked later.
 const MAX_SESSIONS: usize = 100_000;
 /// Enough workers to keep the rate even if every request times out.
 const PAIR_WORKERS: usize = 256;
@@ -194,7 +194,7 @@ impl LoadState {
         sessions.get(position).cloned()
     }
 
-    /// Whether a ticket was issued and validated.
+    /// Requests and validates a ticket. Returns whether both succeeded.
     async fn run_pair(&self, slot: ScheduleSlot) -> bool {
         let Some(mut user) = self.pick_session(slot.index) else {
             return false;

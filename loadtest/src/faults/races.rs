@@ -24,7 +24,7 @@ const WORKERS: usize = 192;
 /// The results of the races.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct RaceCounts {
-    /// One of the two was accepted.
+    /// Exactly one of the two validations was accepted.
     pub won: u64,
     /// Both were accepted.
     #[serde(rename = "twice")]
@@ -122,7 +122,7 @@ impl RaceState {
         nodes.iter().any(|node| self.affected_nodes.contains(node))
     }
 
-    /// `None` for a race that could not begin.
+    /// Runs one race. Returns `None` if it could not start.
     async fn race(&self, slot: ScheduleSlot) -> Option<Vec<ValidationResponse>> {
         let cluster = &self.harness.cluster;
         let position = slot.index % u64::try_from(self.users.len()).ok()?.max(1);

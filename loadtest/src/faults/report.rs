@@ -198,7 +198,7 @@ impl FaultReport {
         run
     }
 
-    /// Failures in a step that passed are within its error budget.
+    /// Builds the verdict. Failed requests in a step that passed count as tolerated.
     fn verdict(&self) -> RunVerdict {
         let mut tally = ResponseTally::default();
         let mut tolerated = 0;
@@ -276,7 +276,7 @@ impl FaultReport {
     /// Writes `PREFIX.json` (the record), `PREFIX.md` and `PREFIX.html`.
     ///
     /// # Errors
-    /// When a file cannot be written.
+    /// Fails if a file cannot be written.
     pub fn write(&self, prefix: &Path) -> anyhow::Result<()> {
         let with_suffix = |extension: &str| {
             let mut file = prefix.as_os_str().to_owned();

@@ -11,7 +11,7 @@ pub const FORMAT_VERSION: u32 = 1;
 pub enum HistoryLine {
     /// The first line.
     Header(HistoryHeader),
-    /// A call that ended, or was given up.
+    /// A call that completed or was abandoned.
     Call(RecordedCall),
     /// The beginning or end of a fault.
     Nemesis {
@@ -51,7 +51,7 @@ pub struct RecordedCall {
     pub op: CallOp,
     /// Microseconds since the start of the run.
     pub started: u64,
-    /// End; absent when the outcome is unknown.
+    /// The end time, or `None` if the outcome is unknown.
     pub ended: Option<u64>,
     pub outcome: CallOutcome,
     /// Digest of the attributes a validation released.
@@ -84,7 +84,7 @@ pub enum CallOutcome {
     Unknown,
 }
 
-/// Begin or end of a fault.
+/// The start or end of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultPhase {
@@ -379,7 +379,7 @@ mod tests {
         let expected = r#"{"i":5,"proc":3,"node":"node1","f":"logout","in":{"session":"s1"},"t0":7,"out":"unknown"}"#;
         assert_eq!(
             text, expected,
-            "the format that docs/reference/loadtest.md shows"
+            "must match the format in docs/reference/loadtest.md"
         );
     }
 

@@ -28,7 +28,7 @@ impl UrlOrigin {
     /// The origin of an absolute `url`.
     ///
     /// # Errors
-    /// [`CallError::Url`] when it is not an absolute http or https URL.
+    /// Returns [`CallError::Url`] if `url` is not an absolute http or https URL.
     pub fn parse(url: &str) -> Result<Self, CallError> {
         let parsed: Uri = url
             .parse()

@@ -5,7 +5,7 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-/// Further cookies are ignored.
+/// Cookies beyond this limit are ignored.
 const MAX_COOKIES: usize = 32;
 
 /// The cookies of one virtual user. `Debug` shows only their names.
@@ -97,8 +97,8 @@ fn parse_set_cookie(header: &str, request_path: &str) -> Option<(Cookie, bool)> 
                     .parse::<i64>()
                     .is_ok_and(|seconds| seconds <= 0);
             }
-            // Servers write the epoch to remove a cookie; other dates are ignored, because Max-Age
-            // decides.
+            // Servers write the epoch to remove a cookie; other dates are ignored. Max-Age takes
+            // precedence.
             "expires" if !has_max_age => removed = value.contains("1970"),
             _ => {}
         }

@@ -162,7 +162,7 @@ impl HttpClient {
     /// Creates a low-overhead connection that bypasses the pool and hyper.
     ///
     /// # Errors
-    /// [`CallError::Url`].
+    /// Returns [`CallError::Url`] if the URL is invalid.
     pub fn raw_connection(&self, url: &str) -> Result<raw::RawConnection, CallError> {
         let (origin, tls) = (UrlOrigin::parse(url)?, Arc::clone(&self.tls));
         Ok(raw::RawConnection::new(origin, tls, self.timeout))
@@ -182,7 +182,8 @@ impl HttpClient {
     /// Sends a request and reads the full response.
     ///
     /// # Errors
-    /// After `Broken` or `Timeout`, the server may have processed the request.
+    /// Fails if no complete response arrives. After `Broken` or `Timeout`, the server may have
+    /// processed the request.
     pub async fn call(&self, call: HttpRequest) -> Result<HttpResponse, CallError> {
         let work = async {
             let lease = self.acquire(&call.url).await?;
@@ -191,18 +192,19 @@ impl HttpClient {
         self.with_timeout(work).await
     }
 
-    /// Opens or takes a connection for `url`, so that a later [`HttpClient::send`] costs no handshake.
+    /// Opens or takes a connection for `url`, so that a later [`HttpClient::send`] costs no
+    /// handshake.
     ///
     /// # Errors
-    /// [`CallError`] when there is no connection in time.
+    /// Fails if no connection can be established in time.
     pub async fn lease(&self, url: &str) -> Result<LeasedConnection, CallError> {
         self.with_timeout(self.acquire(url)).await
     }
 
-    /// Sends `call` on a connection leased before.
+    /// Sends `call` on a leased connection.
     ///
     /// # Errors
-    /// As [`HttpClient::call`].
+    /// See [`HttpClient::call`].
     pub async fn send(
         &self,
         lease: LeasedConnection,

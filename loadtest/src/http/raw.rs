@@ -40,7 +40,7 @@ pub struct RawResponse<'a> {
 }
 
 impl RawResponse<'_> {
-    /// The first header of this name, when it is text.
+    /// Returns the first value of this header that is valid UTF-8.
     pub fn header(&self, name: &str) -> Option<&str> {
         header_lines(self.head)
             .filter_map(|line| header_value(line, name))
@@ -86,7 +86,7 @@ impl RawConnection {
     /// Opens the connection when it is not open.
     ///
     /// # Errors
-    /// [`CallError::Connect`], [`CallError::Timeout`].
+    /// Fails if no connection can be established in time.
     pub async fn open(&mut self) -> Result<(), CallError> {
         if self.stream.is_none() {
             let stream = connect(&self.origin, &self.tls, None);
@@ -101,7 +101,8 @@ impl RawConnection {
     /// *Cancel safety*: dropping the future closes the connection, and the next call reconnects.
     ///
     /// # Errors
-    /// After `Broken` or `Timeout`, the server may have processed the request.
+    /// Fails if no complete response arrives. After `Broken` or `Timeout`, the server may have
+    /// processed the request.
     pub async fn exchange(&mut self, request: &[u8]) -> Result<RawResponse<'_>, CallError> {
         self.open().await?;
         let Some(mut stream) = self.stream.take() else {

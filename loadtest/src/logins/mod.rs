@@ -69,7 +69,8 @@ impl LoginPlan {
         self.nodes >= VOTERS
     }
 
-    /// Writes the users, and gives the nodes on the first `hosts` hosts their settings, before they start.
+    /// Writes the users file and configures the nodes on the first `hosts` hosts. Call this before
+    /// starting them.
     pub(crate) fn configure(self, site: &mut TestSite<'_>, hosts: usize) -> anyhow::Result<()> {
         site.add_users(self.user_count())?;
         let mut settings = vec![format!(
@@ -81,7 +82,8 @@ impl LoginPlan {
             settings.extend([
                 format!("factors.voters={}", voters.join(",")),
                 totp::REQUIRE_MFA_SETTING.to_owned(),
-                // Only the nodes of a new demo vote on codes at once. Others wait for up to 66 s.
+                // Nodes of a new demo cluster vote on codes immediately. Other nodes wait up to 66
+                // s after starting.
                 format!("node.demo_folder={}", site.path("")),
             ]);
         }

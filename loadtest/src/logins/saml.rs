@@ -58,7 +58,8 @@ pub(super) fn is_success(page: &HttpResponse, id: &str) -> bool {
     xml.contains(&format!("InResponseTo=\"{id}\"")) && xml.contains(":status:Success\"")
 }
 
-/// One final block without compression (RFC 1951, 3.2.4). A request is far below its limit of 64 KiB.
+/// Encodes `data` as a single uncompressed DEFLATE block (RFC 1951, 3.2.4). A request is far below
+/// the block size limit of 64 KiB.
 fn deflate(data: &[u8]) -> Vec<u8> {
     let length = u16::try_from(data.len()).unwrap_or(u16::MAX);
     [

@@ -16,7 +16,8 @@ use crate::logins::LoginPlan;
 enum ImpactTolerance {
     /// No failure is allowed.
     Nothing,
-    /// Passwords and codes that nginx sent to a node that was gone. nginx must not send those again.
+    /// Only password and code submissions to an unreachable node may fail, because nginx must not
+    /// retry them.
     OpenConnections,
     /// Any failure is allowed during the detection period.
     DetectionPeriod,
@@ -78,7 +79,8 @@ impl ImpactExpectation {
         }
     }
 
-    /// Returns one line for each kind of violation, among the events `before` the fault and those `since` it began.
+    /// Checks the events from before and after the start of the fault, and returns one message for
+    /// each kind of violation.
     pub(super) fn check(
         &self,
         before: &[ImpactEvent],

@@ -40,7 +40,7 @@ pub(super) fn second_victim(nodes: usize) -> usize {
     (nodes - 1).max(VICTIM + 1)
 }
 
-/// The smaller part of a split.
+/// Returns the nodes on the minority side of a partition.
 pub(super) fn minority(nodes: usize) -> std::ops::Range<usize> {
     nodes / 2 + 1..nodes
 }
@@ -270,7 +270,8 @@ impl FaultInjector<'_, '_> {
         Ok(())
     }
 
-    /// The node dies before the cut. Otherwise it could take sessions with it that no other node has.
+    /// Restarts a node behind a partition. It is killed before the partition starts, because it
+    /// could otherwise hold sessions that no other node has.
     async fn restart_behind_cut(&mut self) -> anyhow::Result<()> {
         self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;
@@ -312,7 +313,8 @@ impl FaultInjector<'_, '_> {
         self.site.start_and_wait(nodes).await
     }
 
-    /// DNS has been slow since the first start, when no node knew the address of a peer.
+    /// Kills and restarts one node. DNS has been slow since the first start, when no node knew the
+    /// address of a peer.
     async fn restart_with_slow_dns(&mut self) -> anyhow::Result<()> {
         if !self.site.has_waited_for_dns() {
             bail!("no node asked the silent name server: nothing was tested");
@@ -368,7 +370,8 @@ impl FaultInjector<'_, '_> {
         Ok(())
     }
 
-    /// Each time all tickets are lost, because they exist only in memory.
+    /// Repeatedly kills and restarts all nodes at once. All tickets are lost each time, because
+    /// they exist only in memory.
     async fn start_together(&mut self) -> anyhow::Result<()> {
         self.readiness.set_groups(&[]);
         for attempt in 1..=self.plan.starts {
@@ -414,8 +417,8 @@ impl FaultInjector<'_, '_> {
         self.site.wait_until_ready(VICTIM).await
     }
 
-    /// The node starts again with too little memory and is killed by the kernel; then it gets
-    /// enough.
+    /// Repeatedly restarts a node with too little memory, so that it is OOM-killed, and then
+    /// removes the limit.
     async fn memory_limit(&mut self) -> anyhow::Result<()> {
         self.require_ready_except(&[VICTIM]);
         self.terminate(&[VICTIM], Signal::KILL).await?;

@@ -156,7 +156,7 @@ pub enum Nemesis {
 }
 
 impl Nemesis {
-    /// Name on the command line and in reports, and what it does.
+    /// Returns the fault's name and help text.
     pub fn name_and_help(self) -> (String, String) {
         let value = self.to_possible_value().unwrap_or_default();
         let help = value.get_help().map(ToString::to_string);
@@ -198,13 +198,13 @@ impl Nemesis {
         }
     }
 
-    /// Whether nginx reads a new configuration: it then closes idle connections to clients, which
-    /// may be sending at that moment. A browser repeats the request, the load generator does not.
+    /// Whether the fault reloads nginx. A reload closes idle connections, possibly just as a client
+    /// sends a request. A browser would retry, but the load generator does not.
     pub fn reloads_proxy(self) -> bool {
         self == Self::AddRemove
     }
 
-    /// Whether it needs one more host: for a new node, or for the second proxy.
+    /// Whether the fault needs one more host: for a new node, or for the second proxy.
     pub fn needs_spare_host(self) -> bool {
         matches!(self, Self::AddRemove | Self::NewNodeFirewall) || self.has_sites()
     }

@@ -34,7 +34,7 @@ pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const BASELINE_TIME: Duration = Duration::from_secs(3);
 /// Longer than the checker's grace period after a fault, so that lasting errors are detected.
 const RECOVERY_TIME: Duration = Duration::from_secs(7);
-/// How long to wait for the first successful pair after all sessions were lost.
+/// How long to wait for the first ticket to be issued and validated after all sessions were lost.
 const RELOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node that responds more slowly is considered not ready.
@@ -43,8 +43,8 @@ const SERVICE_PATTERN: &str = "http://127.0.0.1/castor-loadtest/app{n}";
 const TICKET_LIFETIME_MS: u64 = 10_000;
 const SESSION_LIFETIME_MS: u64 = 8 * 3_600_000;
 
-/// Runs each fault of `plan`. Results are added to `report` as they arrive, so an interrupt does
-/// not lose them.
+/// Runs each selected fault. Results are added to `report` as they arrive, so an interrupt does not
+/// lose them.
 ///
 /// # Errors
 /// Fails if a cluster cannot be created. Failures during a fault go into the report.
@@ -175,8 +175,8 @@ async fn observe_fault(
     })
 }
 
-/// Waits until the nodes are one cluster, and sets it up for the logins. Nodes that do not find each other fail the run, but
-/// get the CAS load, which shows what that does to users.
+/// Waits until the nodes are one cluster, and sets it up for the logins. If the cluster does not
+/// form, the run fails, but the CAS load still runs to measure the impact on users.
 async fn form_cluster(
     site: &TestSite<'_>,
     plan: &NemesisOptions,
@@ -203,7 +203,8 @@ fn record_history(harness: &mut Harness, file: &Path) -> anyhow::Result<HistoryR
     Ok(recorder)
 }
 
-/// nginx hides a node that never opens its primary port again, so no request would show it.
+/// Checks that every node has reopened its primary port. nginx fails over silently, so the load
+/// would not detect this.
 async fn check_primary_ports(site: &mut TestSite<'_>, members: &[usize]) -> anyhow::Result<()> {
     let deadline = clock::monotonic() + CONVERGENCE_TIMEOUT;
     for index in members {
@@ -284,7 +285,8 @@ pub(crate) async fn wait_until_converged(
     clock::retry_until(deadline, check).await
 }
 
-/// The status lists only the other nodes, and may still include one that has left.
+/// Whether the node is ready and connected to all other members. The status lists only the other
+/// nodes, and may still include one that has left.
 fn sees_all_members(status: &serde_json::Value, members: usize) -> bool {
     let others = status["members"].as_array().into_iter().flatten();
     let is_connected =

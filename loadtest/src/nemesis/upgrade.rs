@@ -27,7 +27,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const VERSION_MISMATCH_HINT: &str = "upgrade the cluster one release at a time";
 
 impl FaultInjector<'_, '_> {
-    /// All nodes run the previous release before, and this one afterwards.
+    /// Upgrades all nodes from the previous release, rolls them back, and upgrades them again.
     pub(super) async fn rolling_upgrade(&mut self) -> anyhow::Result<()> {
         let seed = self.plan.seed.unwrap_or_default();
         let mut rng = SplitMix64::new(seed);
@@ -158,7 +158,7 @@ async fn wait_for_equal_status(
     }
 }
 
-/// Retries, because the node may be busy.
+/// Fetches one field of `/status`, with retries because the node may be busy.
 async fn fetch_status_field(
     site: &TestSite<'_>,
     index: usize,

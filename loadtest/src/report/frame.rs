@@ -186,7 +186,8 @@ impl PlotFrame<'_> {
         (path, area)
     }
 
-    /// Positions of the points; when there are too many, the lowest and the highest of each bucket.
+    /// Returns the positions of the points. If there are too many, keeps only the lowest and
+    /// highest of each bucket.
     fn downsample(&self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
         let positions = points
             .iter()
@@ -258,7 +259,7 @@ fn tooltip_points(points: &[(f64, f64)]) -> Vec<(f64, f64)> {
 fn css_class(number: usize, style: LineStyle) -> String {
     let style = match style {
         LineStyle::Dashed => " dashed",
-        // So that both of two equal measurements are visible.
+        // Hollow dots keep overlapping measurements visible.
         LineStyle::Dots if number > 0 => " hollow",
         // Short dashes distinguish a repeated color.
         _ if number >= COLOR_COUNT => " again",

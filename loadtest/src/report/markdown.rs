@@ -39,7 +39,7 @@ fn write_run(run: &RunRecord, text: &mut String) {
             vec![figure.name.clone(), value]
         });
         write_table("", &["figure", "value"], rows, text);
-        // Below the table, because a sentence in a column would make it wider than a window.
+        // Notes go below the table, because a column of sentences would make it too wide.
         let annotated = run.figures.iter().filter(|figure| !figure.note.is_empty());
         let notes: Vec<String> = annotated
             .map(|figure| format!("{}: {}", figure.name, figure.note))

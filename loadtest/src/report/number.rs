@@ -28,7 +28,7 @@ pub fn format_value(number: f64) -> String {
     let text = text.trim_end_matches('0').trim_end_matches('.');
     match text {
         "" | "-" | "-0" | "0" if magnitude > 0.0 => format!("{number:.2e}"),
-        // A number that was rounded up to a thousand has a comma, too.
+        // Rounding may produce 1000, which needs a separator.
         text => group_thousands(text),
     }
 }
@@ -47,7 +47,7 @@ pub fn format_tick(number: f64, step: f64) -> String {
     if scaled == 0.0 {
         return "0".to_owned();
     }
-    // As many decimal places as the step needs, and for 0.25 or 2.5 one more.
+    // Use the fewest decimal places that represent the step exactly.
     let places = (0..6_usize)
         .find(|places| {
             let whole = step * 10_f64.powi(i32::try_from(*places).unwrap_or(6));

@@ -12,11 +12,11 @@ use crate::run::{Figure, ReportTable, RunRecord, TableCell};
 
 const PAGE_TEMPLATE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-/// Tables with more columns than this do not fit on a phone: their rows become cards there, up to this many
-/// rows; a longer table can be scrolled sideways.
+/// On a phone, a table with more columns than this shows its rows as cards. With more than
+/// `MAX_CARD_ROWS` rows, it scrolls sideways instead.
 const NARROW_COLUMNS: usize = 4;
 const MAX_CARD_ROWS: usize = 200;
-/// Figures shown as tiles; with several runs, all are in their table.
+/// The maximum number of figures shown as tiles, and of rows in the comparison table.
 const MAX_TILES: usize = 24;
 
 /// Renders one page for all `runs`.

@@ -111,7 +111,7 @@ impl AxisScale {
         scale
     }
 
-    /// Logarithmic, from a round number below the values to one above.
+    /// Creates a logarithmic axis from a round number below the values to one above.
     pub fn log(values: impl Iterator<Item = f64>) -> Self {
         let (low, high) = min_max(values.filter(|value| *value > 0.0)).unwrap_or((1.0, 10.0));
         let low = 10_f64.powf(low.log10().clamp(-12.0, 15.0));
@@ -143,7 +143,7 @@ impl AxisScale {
         scale
     }
 
-    /// Percentiles from 50 to `high`, below 100, with a tick at every nine.
+    /// Creates a percentile axis from 50 to `high` (below 100), with a tick at every nine.
     pub fn percentiles(high: f64) -> Self {
         let mut scale = Self::new(50.0, high.clamp(90.0, 99.999), ScaleKind::Percentile);
         for percentile in [

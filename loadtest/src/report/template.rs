@@ -8,7 +8,7 @@ use minijinja::{AutoEscape, Environment, Value};
 use super::escape::HtmlEscaped;
 
 /// Renders `template` and appends a newline.
-#[expect(clippy::expect_used, reason = "tests fill all of each template")]
+#[expect(clippy::expect_used, reason = "tests render every template")]
 pub(super) fn render_template(template: &str, values: Value) -> String {
     let mut environment = Environment::new();
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
@@ -23,7 +23,7 @@ pub(super) fn render_template(template: &str, values: Value) -> String {
     let join_lines = |part: &str| part.lines().map(str::trim_start).collect::<String>();
     let parts: Vec<String> = template.split("\n\n").map(join_lines).collect();
     let page = environment.render_str(&parts.join("\n"), values);
-    page.expect("a whole template") + "\n"
+    page.expect("the built-in templates are valid") + "\n"
 }
 
 /// Exempts markup that this crate generated from escaping.

@@ -92,7 +92,7 @@ pub fn format_cell(cell: &TableCell) -> String {
     }
 }
 
-/// `2026-11-22T01:02:03Z` as `2026-11-22 01:02:03 UTC`; anything else as it is.
+/// Formats `2026-11-22T01:02:03Z` as `2026-11-22 01:02:03 UTC`. Other text is returned unchanged.
 pub fn format_timestamp(text: &str) -> String {
     match text.strip_suffix('Z').and_then(|text| text.split_once('T')) {
         Some((day, time)) => format!("{day} {time} UTC"),

@@ -147,7 +147,7 @@ impl ReportTable {
         }
     }
 
-    /// A table with a row for each of `items`; each cell comes with the heading of its column.
+    /// Builds a table with one row per item. `row` returns pairs of column heading and cell.
     pub fn from_items<T, const N: usize>(
         title: impl Into<String>,
         items: impl IntoIterator<Item = T>,
@@ -242,7 +242,7 @@ pub fn as_f64(count: u64) -> f64 {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a conversion of floats saturates"
+    reason = "float-to-integer casts saturate"
 )]
 pub fn as_u64(number: f64) -> u64 {
     number as u64

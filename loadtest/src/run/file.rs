@@ -18,8 +18,8 @@ impl RunRecord {
     /// Writes the record to `file`.
     ///
     /// # Errors
-    /// If that fails, tries to save the record in the temporary directory and names that path in
-    /// the error.
+    /// Fails if the file cannot be written. The record is then saved in the temporary directory if
+    /// possible, and the error names that path.
     pub fn save(&self, file: &Path) -> anyhow::Result<()> {
         let Err(error) = self.write(file) else {
             return Ok(());
@@ -86,7 +86,7 @@ impl RunRecord {
 /// Replaces `file` with `text`, creating its directory if needed.
 ///
 /// # Errors
-/// If the write fails, the previous contents remain.
+/// Fails if the file cannot be written. Its previous contents are preserved.
 pub fn write_atomically(file: &Path, text: &str) -> anyhow::Result<()> {
     let attempt = || -> std::io::Result<()> {
         let folder = file
@@ -169,7 +169,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("run.json");
         std::fs::write(&file, "old").unwrap();
-        // A folder has the name of the temporary file, so that writing fails as on a full disk.
+        // Put a directory at the path of the temporary file, so that writing fails as on a full
+        // disk.
         std::fs::create_dir(temp_path(&file)).unwrap();
         let error = format!("{:#}", sample().save(&file).unwrap_err());
         assert!(error.contains("run.json") && error.contains("name another file"));

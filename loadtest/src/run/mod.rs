@@ -80,7 +80,7 @@ pub struct RunRecord {
     /// The speed of simulated time, where 1 is real time.
     #[serde(default = "one")]
     pub time_scale: f64,
-    /// Beginning, RFC 3339 in UTC.
+    /// The start time, as RFC 3339 in UTC.
     pub began: String,
     #[serde(rename = "lasted_s")]
     pub duration_secs: f64,
@@ -131,7 +131,7 @@ pub struct ReportTable {
     pub title: String,
     /// Headings of the columns, with their units.
     pub columns: Vec<String>,
-    /// Rows, as long as `columns`.
+    /// Rows, each with one cell per column.
     pub rows: Vec<Vec<TableCell>>,
 }
 
@@ -224,7 +224,7 @@ pub struct TimeSeries {
     pub name: String,
     #[serde(default)]
     pub unit: String,
-    /// Series with the same panel are drawn in one frame; `name` when absent.
+    /// Series with the same panel are drawn in one frame. Defaults to `name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panel: Option<String>,
     /// Seconds since the beginning, and value.

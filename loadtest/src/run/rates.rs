@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::bounds::MAX_POINTS;
 
-/// Later events are added to the last second.
+/// Events after this many seconds are added to the last second.
 pub const MAX_SECONDS: usize = MAX_POINTS;
 
 /// Returns the element at `index`, extending the list if needed.
@@ -39,8 +39,8 @@ impl PerSecondCounter {
         }
     }
 
-    /// The middle of each second and its count; the last, incomplete second is scaled to a whole
-    /// one.
+    /// Returns the midpoint and rate of each second. The count of a final partial second is scaled
+    /// to a full second.
     #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
     pub fn points(&self, duration: Duration) -> Vec<(f64, f64)> {
         // Include trailing seconds without events.

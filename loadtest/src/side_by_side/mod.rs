@@ -55,7 +55,7 @@ pub struct VisitComparison {
 /// Logs in at both servers and compares a visit to each service.
 ///
 /// # Errors
-/// [`UnhealthyError`] if the account cannot log in.
+/// Fails if the account cannot log in.
 pub async fn compare(
     old: &Harness,
     new: &Harness,

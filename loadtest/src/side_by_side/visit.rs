@@ -90,7 +90,7 @@ pub(super) struct BrowserSession<'a> {
 /// Logs in without a service.
 ///
 /// # Errors
-/// [`UnhealthyError`], with a description of the server's response.
+/// Fails if the account cannot log in. The error describes the server's response.
 pub(super) async fn log_in<'a>(
     harness: &'a Harness,
     account: &'a TestAccount,

@@ -178,7 +178,7 @@ impl<'a> TestSite<'a> {
     /// Starts node `index` without waiting for it.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(&mut self, index: usize) -> anyhow::Result<()> {
         let name = node_name(index);
         let config = self.files.path(&format!("{name}/castor.toml"));
@@ -304,7 +304,7 @@ impl<'a> TestSite<'a> {
     /// The process of node `index`.
     ///
     /// # Errors
-    /// When it was not started.
+    /// Fails if the node was not started.
     pub fn process(&mut self, index: usize) -> anyhow::Result<&mut HostProcess> {
         let process = self.node(index)?.process.as_mut();
         process.with_context(|| format!("{} was not started", node_name(index)))
@@ -420,7 +420,8 @@ impl<'a> TestSite<'a> {
         pipe.with_context(|| format!("{} does not log into a pipe", node_name(index)))
     }
 
-    /// From their next start on, the nodes have names as seeds, and their first name server is silent.
+    /// From their next start on, makes the nodes use host names as seeds, with a first name server
+    /// that never responds.
     pub(crate) fn use_slow_dns(&mut self) -> anyhow::Result<()> {
         let servers = NameServers::start(self.hosts, &self.files, self.nodes.len())?;
         for node in &mut self.nodes {

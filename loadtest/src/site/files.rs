@@ -169,7 +169,7 @@ impl SiteFiles {
         run_castor(&self.castor, arguments, input)
     }
 
-    /// One certificate for nginx and all nodes, with all their addresses.
+    /// Writes one certificate for nginx and all nodes, with all their addresses.
     fn write_web_certificate(&self, count: usize) -> anyhow::Result<()> {
         let mut ca = CertificateParams::default();
         ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -30,14 +30,14 @@ pub const FIRST_NODE_HOST: usize = 2;
 /// this size.
 const MAX_NEIGHBORS: usize = 512;
 
-/// The hosts and the switch. The switch is dropped first: its devices end with it, and the namespaces are then
-/// unused.
+/// The hosts and the switch. The switch is dropped first, so that its devices are closed before the
+/// namespaces are removed.
 pub struct VirtualHosts {
     switch: VirtualSwitch,
     names: Namespaces,
 }
 
-/// Names of the namespaces, which are removed with this value.
+/// Names of the namespaces, which are removed on drop.
 struct Namespaces(Vec<String>);
 
 /// Returns the address of the host at `port`. All sites use the same addresses, which are invisible
@@ -51,8 +51,8 @@ impl VirtualHosts {
     /// killed runs.
     ///
     /// # Errors
-    /// Fails before creating anything without root, `/dev/net/tun` or `ip`, and later if the kernel
-    /// refuses.
+    /// Fails before creating anything if root privileges, `/dev/net/tun` or `ip` are missing. Also
+    /// fails if a namespace or device cannot be created.
     pub fn create(nodes: usize, seed: u64) -> anyhow::Result<Self> {
         check_prerequisites()?;
         leftovers::remove_all()?;
@@ -105,7 +105,7 @@ impl VirtualHosts {
     /// host.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// Fails if the kernel rejects the operation.
     pub fn enter(&self) -> anyhow::Result<()> {
         enter_namespace(self.name(CLIENT_HOST))
     }

@@ -49,7 +49,7 @@ pub(super) fn remove_all() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Another run may remove the same thing at the same moment.
+/// Ignores `NotFound`, because a concurrent run may have removed the same resource.
 fn ignore_not_found(result: std::io::Result<()>) -> std::io::Result<()> {
     match result {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -57,8 +57,7 @@ fn ignore_not_found(result: std::io::Result<()>) -> std::io::Result<()> {
     }
 }
 
-/// Entries of `folder` that a dead process of this program created; none when the folder does not
-/// exist.
+/// Returns the entries of `folder` that killed runs left behind. A missing folder has none.
 fn find_leftovers(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let paths = entries.map(|entry| entry.path());

@@ -1,7 +1,7 @@
 //! A pipe for the output of a node, whose reader can stall like a stuck log collector.
 //!
-//! What is read is appended to the node's log file. The pipe has a name, so that the node opens it by itself and gets a blocking
-//! descriptor, while this side never blocks.
+//! What is read is appended to the node's log file. It is a named pipe, so that the node gets its
+//! own blocking descriptor, while this side never blocks.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};

@@ -25,7 +25,7 @@ pub(super) struct NameServers {
 }
 
 impl NameServers {
-    /// Starts both for a cluster of `nodes`, and writes the files for the resolver.
+    /// Starts both servers for a cluster of `nodes`, and writes the files for the resolver.
     pub(super) fn start(
         hosts: &VirtualHosts,
         files: &SiteFiles,

@@ -117,10 +117,10 @@ impl HostProcess {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Kills it and waits until it is gone.
+    /// Kills the process and waits for it to exit.
     ///
     /// # Errors
-    /// When it cannot be waited for.
+    /// Fails if the process cannot be killed or reaped.
     pub async fn kill(&mut self) -> anyhow::Result<()> {
         self.child
             .kill()
@@ -128,7 +128,7 @@ impl HostProcess {
             .with_context(|| format!("cannot kill {}", self.name))
     }
 
-    /// The file with its output.
+    /// Returns the path of the log file.
     pub fn log(&self) -> &Path {
         &self.log
     }

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::lock::lock;
 use crate::rng::SplitMix64;
 
-/// Further frames are dropped and counted.
+/// Frames beyond this limit are dropped and counted.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 /// Longest frame; TAP devices have an MTU of 1500.
 const MAX_FRAME_BYTES: usize = 2048;
@@ -41,9 +41,9 @@ pub struct LinkConditions {
 /// Counters of the switch.
 #[derive(Debug, Default)]
 pub struct SwitchCounters {
-    /// Lost at random or cut.
+    /// Frames dropped by random loss or on a cut link.
     pub lost: AtomicU64,
-    /// Dropped because too many were waiting.
+    /// Frames dropped because the queue was full.
     pub overflow: AtomicU64,
 }
 
@@ -59,7 +59,7 @@ impl VirtualSwitch {
     /// Connects `taps`; port `n` is the host whose MAC address ends in `n`.
     ///
     /// # Errors
-    /// When no thread can be started.
+    /// Fails if a thread cannot be spawned.
     pub fn start(taps: Vec<Tap>, seed: u64) -> anyhow::Result<Self> {
         let ports = taps.len();
         let links = Arc::new(Mutex::new(vec![
@@ -119,7 +119,7 @@ impl Drop for VirtualSwitch {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // When it has ended, its devices are gone.
+            // The thread owns the TAP devices, so joining it closes them.
             let _ = thread.join();
         }
     }
@@ -290,7 +290,7 @@ mod tests {
         let first = arrivals(&mut new_scheduler(7, link), start);
         assert_eq!(first, arrivals(&mut new_scheduler(7, link), start));
         assert_ne!(first, arrivals(&mut new_scheduler(8, link), start));
-        assert!(!first.is_sorted(), "nothing overtook anything");
+        assert!(!first.is_sorted(), "no packet was reordered");
         assert!(first.len() < 100, "nothing was lost");
     }
 

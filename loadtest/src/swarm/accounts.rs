@@ -88,8 +88,8 @@ impl TestAccount {
 /// Reads the accounts of `file`.
 ///
 /// # Errors
-/// When the file cannot be read, has another format, or contains no account; the message contains
-/// no password.
+/// Fails if the file cannot be read, has another format, or contains no account; the message
+/// contains no password.
 pub fn read(file: &Path) -> anyhow::Result<Vec<TestAccount>> {
     let text = read_limited(file, MAX_FILE_BYTES)?;
     parse(&text).with_context(|| format!("in {}", file.display()))

@@ -8,7 +8,7 @@ use super::scenario::MAX_MINUTES;
 use crate::run::build::{as_f64, as_u64};
 use crate::run::rates::entry_or_grow;
 
-/// Later events are added to the last minute.
+/// Events after this many minutes are added to the last minute.
 const MAX_BUCKETS: usize = MAX_MINUTES as usize;
 
 /// Numbers of events.
@@ -73,7 +73,7 @@ impl MinuteCounts {
         *entry_or_grow(&mut self.0, minute) += counts;
     }
 
-    /// All minutes together.
+    /// Returns the sum over all minutes.
     pub fn total(&self) -> EventCounts {
         self.0
             .iter()

@@ -59,7 +59,7 @@ pub struct AuditEventCounts {
 }
 
 impl AuditEventCounts {
-    /// Name in the audit record and count, in the order of the publication.
+    /// Returns each event's audit name and count, in the order of the publication.
     pub fn rows(&self) -> [(&'static str, u64); 9] {
         [
             (
@@ -231,7 +231,7 @@ impl DayScenario {
             };
         };
         let span = self.session_minutes * 60.0;
-        // A session in the last half hour is shorter, so that everything happens before midnight.
+        // Shorten late sessions, so that they end by midnight.
         let span = span.min(DAY_SECS - at);
         let requested = events.service_ticket_created + events.service_ticket_not_created;
         let first = selected_before(session, requested, sessions);
@@ -309,7 +309,7 @@ mod tests {
     fn new_school() -> DayScenario {
         match SwarmScenario::load("new_school").unwrap() {
             SwarmScenario::Day(day) => day,
-            SwarmScenario::Population(_) => panic!("a population"),
+            SwarmScenario::Population(_) => panic!("expected a day scenario"),
         }
     }
 

@@ -61,7 +61,7 @@ enum UserState {
 }
 
 impl UserModel {
-    /// User number `index` of the population with this seed.
+    /// Creates the model for user `index` of the population.
     pub fn new(population: &Population, seed: u64, index: u32) -> Self {
         // Reseed so that adjacent indices get unrelated sequences.
         let mut rng = SplitMix64::new(SplitMix64::new(seed).next_u64() ^ u64::from(index));
@@ -76,7 +76,7 @@ impl UserModel {
         }
     }
 
-    /// The next step; never earlier than the previous one.
+    /// Returns the next step, which is never earlier than the previous one.
     pub fn next_step(&mut self, population: &Population) -> UserStep {
         let step = match self.state {
             UserState::LoggedOut { at } => self.start_session(population, at),
@@ -206,7 +206,10 @@ mod tests {
                         UserAction::Login { account, .. },
                     ) => {
                         assert!(account < 9);
-                        assert!(wait.abs() < 1e-9, "born again at once, not after {wait} s");
+                        assert!(
+                            wait.abs() < 1e-9,
+                            "must be replaced immediately, not after {wait} s"
+                        );
                     }
                     (
                         UserAction::Login {

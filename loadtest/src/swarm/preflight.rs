@@ -55,7 +55,7 @@ impl ScenarioRequirements {
 /// log.
 ///
 /// # Errors
-/// [`UnhealthyError`] if a check fails. Also fails on an interrupt.
+/// Returns [`UnhealthyError`] if a check fails. Also fails on an interrupt.
 pub async fn check(
     target: &SwarmTarget,
     requirements: ScenarioRequirements,
@@ -197,7 +197,7 @@ async fn check_denied_service(target: &SwarmTarget) -> anyhow::Result<EventCount
     })
 }
 
-/// Checks that passwords can be checked at every URL where the run will do it.
+/// Verifies that the REST protocol works at every URL where the run will check passwords.
 async fn check_rest_endpoints(target: &SwarmTarget) -> anyhow::Result<EventCounts> {
     let account = target.accounts.first().context("no account")?;
     let services = target.service_clients(1);

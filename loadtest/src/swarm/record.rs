@@ -105,7 +105,7 @@ pub fn add_verdict(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
     );
 }
 
-/// Notes, in the title too, when there are fewer accounts than the scenario has.
+/// Adds a note and amends the title if there are fewer accounts than the scenario requires.
 fn note_missing_accounts(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
     let required = |outcome: &SwarmOutcome| usize::from(outcome.plan.scenario.accounts());
     if let Some(lacking) = outcomes
@@ -122,7 +122,8 @@ fn note_missing_accounts(run: &mut RunRecord, outcomes: &[&SwarmOutcome]) {
     }
 }
 
-/// A slow load generator reduces the load and makes the server look slow.
+/// Reports steps that started late. A slow load generator reduces the load and makes the server
+/// look slow.
 fn note_generator_lag(run: &mut RunRecord, outcome: &SwarmOutcome) {
     let missed = outcome.stats.after_end.events();
     if missed > 0 {
@@ -169,7 +170,7 @@ fn add_event_table(run: &mut RunRecord, outcome: &SwarmOutcome, model: &MinuteCo
     ));
 }
 
-/// Name, count and the model's count of each kind of event.
+/// Returns the name, observed count and predicted count of each kind of event.
 pub fn event_rows(observed: &EventCounts, model: &EventCounts) -> [(&'static str, u64, u64); 6] {
     [
         (

@@ -25,7 +25,7 @@ use crate::run::build::rate_over;
 use crate::stop::StopSignal;
 use crate::{clock, concurrent};
 
-/// Old tickets that are tried at the same time when the run has ended.
+/// The number of retained tickets that are replayed concurrently after the run.
 const FINAL_REPLAY_CONCURRENCY: usize = 8;
 
 /// The settings of a run.
@@ -53,7 +53,7 @@ pub struct SwarmOutcome {
     pub minutes: f64,
     /// Real duration.
     pub seconds: f64,
-    /// Why it ended early.
+    /// Why the run ended early, if it did.
     pub early_stop: Option<EarlyStop>,
     /// Number of available accounts.
     pub accounts: usize,

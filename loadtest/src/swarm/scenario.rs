@@ -19,7 +19,7 @@ pub const BUILT_IN: [(&str, &str); 3] = [
     ),
 ];
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// A step that is later than this share of the shortest wait reduces the load.
+/// A step that is delayed by more than this share of the shortest think time reduces the load.
 const MAX_DELAY_SHARE: f64 = 0.1;
 /// The maximum number of concurrent users.
 pub const MAX_USERS: u32 = 20_000;
@@ -32,7 +32,7 @@ pub const MAX_MINUTES: u32 = 100_000;
 pub enum SwarmScenario {
     /// A fixed number of users.
     Population(Population),
-    /// A day with given counts of events, along a curve.
+    /// A day with fixed event counts, distributed along an hourly curve.
     Day(DayScenario),
 }
 
@@ -149,7 +149,7 @@ impl SwarmScenario {
     /// Parses and validates a scenario.
     ///
     /// # Errors
-    /// Names the invalid key.
+    /// Fails if the text is invalid. The error names the key.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let scenario: Self = toml::from_str(text)?;
         match &scenario {
@@ -164,7 +164,7 @@ impl Population {
     /// Checks that all values are in range.
     ///
     /// # Errors
-    /// Names the first invalid key.
+    /// Fails if a value is out of range. The error names its key.
     pub fn validate(&self) -> anyhow::Result<()> {
         if !(1..=MAX_USERS).contains(&self.users) {
             bail!("users must be 1 to {MAX_USERS}");
@@ -195,7 +195,7 @@ impl Population {
     }
 }
 
-/// The name of a scenario: a built-in one, or that of a file without folder and extension.
+/// Returns the name of a built-in scenario, or the file stem of a scenario file.
 pub fn scenario_name(scenario: &str) -> String {
     let stem = Path::new(scenario).file_stem();
     stem.map_or_else(

@@ -20,7 +20,7 @@ pub struct TimeSlice {
     pub ticket: Option<SlicePercentiles>,
     /// Validations.
     pub validate: Option<SlicePercentiles>,
-    /// Name of each node that reports it, and the largest lag to one of its peers, in seconds.
+    /// The largest replication lag of each node in seconds, by node name.
     pub lag: Vec<(String, f64)>,
 }
 

@@ -17,8 +17,8 @@ pub struct SwarmStats {
     pub tally: ResponseTally,
     /// Events until the end, by the minute in which they happened.
     pub minutes: MinuteCounts,
-    /// Operations that were due before the end and completed after it: a server that is too slow does
-    /// not keep the rate.
+    /// Operations that were due before the end but completed after it. They are excluded from the
+    /// rate, so that a slow server shows a lower one.
     pub after_end: EventCounts,
     /// Login latency, including the request for the form.
     pub login: LatencyHistogram,

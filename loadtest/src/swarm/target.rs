@@ -20,7 +20,7 @@ use crate::ownership::check_target_allowed;
 use crate::server::{ServerArgs, ServerSelection};
 use crate::virtual_user::{self, LoginResponse};
 
-/// How to reach a target.
+/// Arguments that describe the server and how to connect to it.
 #[derive(Debug, Clone, Args)]
 pub struct SwarmTargetArgs {
     #[command(flatten)]

@@ -6,7 +6,7 @@ use super::context::SwarmContext;
 use super::day::{DayScenario, PlannedTicket, PlannedVisit, TicketUse, VisitKind};
 use super::steps::{self, UserSession};
 
-/// Further visits wait, which appears as start delay.
+/// Visits beyond this limit wait, which appears as start delay.
 const MAX_CONCURRENT_VISITS: usize = 20_000;
 
 pub(super) async fn run_day(context: Arc<SwarmContext>, day: DayScenario) {

@@ -82,7 +82,7 @@ fn check_event_rate(run: &mut RunRecord, result: &TrialResult, tolerance: f64) {
     }
 }
 
-/// "Observed and Predicted Mean Rates", with our values.
+/// "Observed and Predicted Mean Rates", with the measured values added.
 fn events_table(results: &[TrialResult], line: Option<RegressionLine>) -> ReportTable {
     let title = "Events per minute, observed and predicted by regression";
     ReportTable::from_items(title, PREDICTED, |(users, predicted)| {
@@ -105,7 +105,8 @@ fn events_table(results: &[TrialResult], line: Option<RegressionLine>) -> Report
     })
 }
 
-/// With the two decimal places of the publication, so that readers can compare the digits.
+/// Formats a value with two decimal places, as the publication does, so that readers can compare
+/// the digits.
 fn two_decimals(value: Option<f64>) -> TableCell {
     match value {
         Some(value) => TableCell::from(format!("{value:.2}")),

@@ -42,7 +42,7 @@ async fn correct_server_passes_every_bench() {
     let details = serde_json::to_value(&outcome.details).unwrap();
     assert_eq!(
         details["control_both_succeed"], 10,
-        "the nodes believe the header"
+        "the nodes trust the header"
     );
 }
 
@@ -54,7 +54,7 @@ async fn pairs_detects_each_defect() {
         assert!(tally.count(expected) > 0, "{defect:?}: {tally:?}");
         let text = format!("{:?}", tally.examples);
         let unmasked = format!("p{}x", std::process::id());
-        assert!(!text.contains(&unmasked), "a whole ticket: {text}");
+        assert!(!text.contains(&unmasked), "an unmasked ticket: {text}");
     })
     .await;
 }

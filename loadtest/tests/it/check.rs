@@ -101,9 +101,9 @@ async fn correct_history_passes() {
     let text = std::fs::read_to_string(&run.file).unwrap();
     assert!(
         !text.contains(&format!("p{}x", std::process::id())),
-        "a whole ticket"
+        "an unmasked ticket"
     );
-    assert!(!text.contains("TGT-"), "a session's credential");
+    assert!(!text.contains("TGT-"), "the history contains a TGT");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

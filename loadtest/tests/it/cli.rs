@@ -72,7 +72,8 @@ async fn race_writes_a_checkable_history() {
     }
 }
 
-/// Checks that need no root must refuse before anything is created; `make faults` tests the rest.
+/// Invalid arguments must be rejected before anything is created. `make faults` tests the parts
+/// that need root.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_fault_is_a_usage_error() {
     let unknown = run(2, "faults nonsense", &[]).await;
@@ -81,7 +82,7 @@ async fn unknown_fault_is_a_usage_error() {
     run(2, "faults", &[]).await;
 }
 
-/// These measurements need real clusters; this tests that a cluster that does not start is reported.
+/// These benchmarks need a real cluster, so only the startup failure is tested here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_startup_failure_includes_its_output() {
     let folder = tempfile::tempdir().unwrap();
@@ -106,5 +107,9 @@ async fn cluster_startup_failure_includes_its_output() {
         }
     }
     let remaining = std::fs::read_dir(path_to("own")).map(Iterator::count);
-    assert_eq!(remaining.unwrap_or(0), 0, "the folders are gone");
+    assert_eq!(
+        remaining.unwrap_or(0),
+        0,
+        "the temporary directories must be removed"
+    );
 }

@@ -33,7 +33,7 @@ pub enum ServerDefect {
     LosesSessions,
     /// Issues the same ticket again and again.
     IssuesTwice,
-    /// A failure without a text.
+    /// Returns `authenticationFailure` without a message.
     SilentFailure,
     /// Success elements without the CAS namespace.
     NoNamespace,
@@ -93,7 +93,7 @@ pub enum ServerDefect {
 }
 
 pub const TICKET_LIFETIME: Duration = Duration::from_secs(60);
-/// A short validity, for tests that wait until a ticket has expired.
+/// A short ticket lifetime, for tests that wait until a ticket has expired.
 pub const SHORT_LIFETIME: Duration = Duration::from_secs(2);
 const DELAY: Duration = Duration::from_millis(150);
 
@@ -104,11 +104,11 @@ pub struct FakeCasConfig {
     pub address: SocketAddr,
     pub state: PathBuf,
     pub defects: Vec<ServerDefect>,
-    /// Whether the header with the request id is used.
+    /// Whether the request id header is trusted.
     pub trusts_proxy: bool,
     /// `/ready` is 200 only while these servers answer.
     pub readiness_dependencies: Vec<String>,
-    /// Validity of a ticket.
+    /// How long a service ticket is valid.
     pub ticket_lifetime: Duration,
 }
 
@@ -422,7 +422,8 @@ impl FakeCas {
         success
     }
 
-    /// True once per ticket, and again for the claim that succeeded.
+    /// Consumes a ticket. Returns true for its first validation, and for retries with the same
+    /// request id.
     fn consume(&self, ticket: &str, service: &str, claim: Option<&str>) -> bool {
         let live = self.settings.state.join("tickets").join(ticket);
         let is_wrong_service =
@@ -452,7 +453,7 @@ impl FakeCas {
         }
     }
 
-    /// Waits briefly for the name of the successful claim, which is written after the file is
+    /// Waits briefly for the request id of the successful claim, which is written after the file is
     /// created.
     fn was_won_by(&self, used: &std::path::Path, claim: &str) -> bool {
         (0..1000).any(|_| {

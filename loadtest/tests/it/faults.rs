@@ -24,7 +24,7 @@ const CONFIG_ENV: &str = "FAKE_CAS_SETTINGS";
 
 /// Not a test, but the entry point of a node process.
 #[test]
-#[ignore = "a node of the fault tests, started by them"]
+#[ignore = "run as a subprocess by the fault tests"]
 fn a_node() {
     let Ok(file) = std::env::var(CONFIG_ENV) else {
         return;
@@ -169,7 +169,7 @@ async fn wait_ready(addresses: &[SocketAddr]) {
         };
         tokio::time::timeout(Duration::from_secs(20), ready)
             .await
-            .expect("node starts");
+            .expect("the node should become ready");
     }
 }
 
@@ -193,11 +193,11 @@ async fn run_stop(cluster: &ProcessCluster) -> FaultReport {
     report.await.unwrap()
 }
 
-/// The report, and the checker's result for the same run.
+/// Runs `faults kill`, and returns its report and the verdict on its history.
 async fn kill_with_history(cluster: &ProcessCluster) -> (FaultReport, CheckVerdict) {
     let file = cluster.folder.path().join("history.jsonl");
     let mut harness = open_harness(&cluster.file);
-    // On a busy machine the run takes longer than the usual ten seconds of a ticket.
+    // On a busy machine the run takes longer than the default ticket lifetime of ten seconds.
     let lifetimes = HistoryHeader {
         ticket_life_ms: u64::try_from(TICKET_LIFETIME.as_millis()).ok(),
         ..HistoryHeader::default()
@@ -316,7 +316,7 @@ async fn stop_checks_the_readiness_of_other_nodes() {
     let healthy = ProcessCluster::start(&[], false).await;
     let report = run_stop(&healthy).await;
     assert!(report.passed, "{}", report.markdown());
-    // Each of the two other nodes at least once; the exact number depends on how busy the machine
+    // Both other nodes are probed at least once; the exact number depends on how busy the machine
     // is.
     assert!(report.steps.iter().all(|step| step.ready_probes >= 2));
 

@@ -133,7 +133,7 @@ async fn unsent_operations_are_recorded_with_their_wait() {
     )
     .await;
     assert_eq!(result.tally.failure_count(), 0, "{:?}", result.tally);
-    // 20 are due within 400 ms, and each takes at least 150 ms of the one connection.
+    // 20 are due within 400 ms, and each occupies the only connection for at least 150 ms.
     assert_eq!((result.total.count(), result.validate.count()), (20, 20));
     assert!(result.unsent >= 17 && result.validate_uncorrected.count() <= 3);
     assert_eq!(result.unsent + result.validate_uncorrected.count(), 20);
@@ -205,11 +205,7 @@ async fn ceiling_compares_with_a_baseline_server() {
     assert_eq!(record["verdict"]["wrong"], 0);
     let folder = std::fs::read_dir(folder).unwrap();
     let remaining: Vec<_> = folder.map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(
-        remaining,
-        [existing],
-        "what was there before stays, nothing else"
-    );
+    assert_eq!(remaining, [existing], "only the existing file must remain");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -119,14 +119,15 @@ fn single_use_rule_matches_the_linearizability_tester() {
                 assert_eq!(
                     passes_single_use_rule(&calls),
                     expected,
-                    "{pairs:?}, answers {outcomes}"
+                    "{pairs:?}, outcomes {outcomes}"
                 );
                 histories += 1;
                 consistent += u32::from(expected);
             }
         }
     }
-    // 3 + 3 * 9 + 15 * 27 + 105 * 81; with only one kind of result, the test would prove nothing.
+    // 3 + 3 * 9 + 15 * 27 + 105 * 81 histories. Both linearizable and non-linearizable ones must
+    // occur.
     assert_eq!(histories, 8_940);
     assert!(consistent > 900 && consistent < 8_000, "{consistent}");
 }

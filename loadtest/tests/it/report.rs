@@ -81,7 +81,9 @@ fn parse_page(page: &str) -> (BTreeSet<String>, BTreeSet<String>, Vec<String>) {
                 }
             }
             Event::Eof => return (elements, attributes, values),
-            Event::Comment(_) | Event::CData(_) | Event::PI(_) => panic!("not ours"),
+            Event::Comment(_) | Event::CData(_) | Event::PI(_) => {
+                panic!("unexpected comment, CDATA or processing instruction")
+            }
             _ => {}
         }
     }
@@ -120,7 +122,7 @@ fn record_text_is_always_escaped() {
             assert!(code || !line.contains('<'), "{line}");
         }
     }
-    // Checks the list itself: a plain record uses most of it.
+    // Keep the allowlist minimal: a page of ordinary records must use every element in it.
     let (elements, ..) = parse_page(&report::render_page(&[
         record_with_text("plain"),
         record_with_text("plain"),

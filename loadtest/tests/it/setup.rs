@@ -154,7 +154,10 @@ where
 pub async fn wait_for_files(folder: &Path, count: usize) {
     let deadline = clock::monotonic() + Duration::from_secs(20);
     while std::fs::read_dir(folder).map_or(0, Iterator::count) < count {
-        assert!(clock::monotonic() < deadline, "no load came");
+        assert!(
+            clock::monotonic() < deadline,
+            "timed out waiting for requests"
+        );
         clock::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -102,7 +102,7 @@ async fn correct_server_matches_the_model() {
         let record = castor_loadtest::swarm::record::build(&outcome, environment());
         assert!(record.verdict.passed() && record.verdict.verified > 500);
         let text = serde_json::to_string(&record).unwrap();
-        assert!(!text.contains("ST-"), "a ticket in the record");
+        assert!(!text.contains("ST-"), "the record contains a ticket");
     }
 }
 
@@ -197,7 +197,7 @@ async fn interrupt_keeps_the_results_so_far() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn day_produces_exactly_its_events() {
     let SwarmScenario::Day(mut day) = SwarmScenario::load("new_school").unwrap() else {
-        panic!("new_school is a day");
+        panic!("expected a day scenario");
     };
     let events = &mut day.events;
     events.authentication_success = 60;

@@ -51,7 +51,10 @@ async fn swarm_writes_record_and_history() {
         }
         assert_eq!(find_table(&record, "Drift during").rows.len(), 4);
         let drift = find_figure(&record, "drift_of_validate_p50");
-        assert!(drift.is_none(), "of so few answers: {drift:?}");
+        assert!(
+            drift.is_none(),
+            "too few responses to compute a drift: {drift:?}"
+        );
         run(code, "check", &[&history]).await;
     }
 }

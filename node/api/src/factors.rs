@@ -129,7 +129,7 @@ pub struct BypassCodeResponse {
     pub revocation: Option<BypassRevocation>,
 }
 
-/// The result of revoking a day bypass code.
+/// The result of revoking a temporary bypass code.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BypassRevocation {
     /// Whether the user had a code.

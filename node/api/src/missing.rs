@@ -37,7 +37,7 @@ pub struct MissingEntries {
     pub total: usize,
     /// The names of the first few missing entries.
     pub names: Vec<String>,
-    /// Equal on nodes where the same entries are missing.
+    /// Identifies the set of missing entries, for comparison between nodes.
     #[serde(rename = "mark")]
     pub fingerprint: String,
 }

@@ -93,6 +93,6 @@ pub struct MissingClaims {
     pub missing: Vec<String>,
     /// The attributes in the users file, and those configured for other sources.
     pub attributes: Vec<String>,
-    /// The sources that have no attribute list, so all their attributes are read.
+    /// The sources without a configured attribute list, which may supply any attribute.
     pub unlisted: Vec<String>,
 }

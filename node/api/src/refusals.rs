@@ -8,7 +8,7 @@ use crate::decisions::ReleaseDecision;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RefusalQuery {
-    /// Name of the user, in any spelling.
+    /// The user name, which is normalized for comparison.
     pub user: Option<String>,
     /// A substring of the service URL, either the requested one or that of the ticket.
     pub application: Option<String>,

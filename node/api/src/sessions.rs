@@ -25,8 +25,8 @@ pub struct SessionInfo<S = usize> {
     pub expires: String,
     pub remember_me: bool,
     pub services: S,
-    /// The id of the client that holds this session through `offline_access`. No browser has such a
-    /// session.
+    /// The id of the client that holds this session through `offline_access`. Such a session is not
+    /// tied to a browser.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offline: Option<String>,
     /// The external IdP at which the user logged in.

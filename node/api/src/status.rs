@@ -45,7 +45,7 @@ pub struct NodeStatus {
     pub mfa_quorum: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<VoterListStatus>,
-    /// The nodes with each join token, if they differ.
+    /// The nodes grouped by join token. Empty if all have the same token.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<String, Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -211,7 +211,7 @@ pub struct BootstrapInfo {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
-    /// `refused`, `no_majority`, `memory` or `unreached_nodes`. Only the last ends with a timeout.
+    /// `refused`, `no_majority`, `memory` or `unreached_nodes`. Only `unreached_nodes` times out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }

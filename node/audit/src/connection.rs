@@ -46,7 +46,8 @@ impl Collector {
         self.tls.as_deref().map(tls_config).transpose().map(drop)
     }
 
-    /// The files are read each time, so a renewed certificate takes effect with the next connection.
+    /// Connects to the collector. The TLS files are read each time, so a renewed certificate takes
+    /// effect with the next connection.
     pub(super) fn connect(&self) -> io::Result<CollectorConnection> {
         let HostPort { host, port } = &self.address;
         let mut last_error = io::Error::other("the name does not resolve");

@@ -276,9 +276,9 @@ actions! {
 pub struct AuditEvent {
     /// The action.
     pub action: AuditAction,
-    /// Who did it: the user name as typed or as found; `None` when unknown.
+    /// The acting user's name, as typed or as resolved. `None` if it is unknown.
     pub who: Option<String>,
-    /// What was affected or used, with ticket ids masked.
+    /// The affected resource. Ticket ids in it are masked when the event is recorded.
     pub what: String,
     /// Where the request came from; `None` for a process on this machine.
     pub client: Option<IpAddr>,
@@ -307,7 +307,7 @@ enum WriterMessage {
 }
 
 struct ActiveOutput {
-    /// Its configuration, to notice a change.
+    /// The `Debug` form of the configuration, used to detect changes.
     config: String,
     /// Receives the undelivered events when the writer thread ends.
     unsent: Receiver<remote::UnsentEvents>,
@@ -357,7 +357,7 @@ pub enum AuditError {
     /// The thread cannot be started.
     #[error("cannot start the audit thread: {0}")]
     Thread(std::io::Error),
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
 }

@@ -74,7 +74,8 @@ pub(super) fn action_and_time(event: &serde_json::Value) -> (&str, jiff::Timesta
     (text("action"), text("when").parse().unwrap_or_default())
 }
 
-/// Written field by field: a map for each event would cost more than everything else here.
+/// A JSON object that is written field by field, because building a map would dominate the cost of
+/// an event.
 struct JsonLine(Vec<u8>);
 
 impl JsonLine {
@@ -97,7 +98,8 @@ impl JsonLine {
 
     fn write_address(&mut self, key: &str, ip: Option<IpAddr>) {
         match ip {
-            // `Display` of an IPv4 address costs as much as four other members.
+            // Format the address by hand, because `Display` is as slow as writing four other
+            // fields.
             Some(IpAddr::V4(ip)) => {
                 self.0.extend_from_slice(key.as_bytes());
                 for (separator, octet) in b"\"...".iter().zip(ip.octets()) {

@@ -71,7 +71,8 @@ impl<T> RingBuffer<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<T>>> {
-        // Events are moved in and out as a whole, so a panic elsewhere leaves no half-written one.
+        // Events are moved in and out as a whole, so the buffer is consistent even if the lock is
+        // poisoned.
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

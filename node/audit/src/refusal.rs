@@ -17,7 +17,7 @@ macro_rules! reasons {
     ($($Reason:ident = $name:literal: $says:literal,)+) => {
         /// Why a request was refused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[expect(missing_docs, reason = "`says` has a sentence for each")]
+        #[expect(missing_docs, reason = "`explanation` describes each variant")]
         pub enum RefusalReason { $($Reason,)+ }
 
         impl RefusalReason {

@@ -181,7 +181,7 @@ impl Drop for RemoteSink {
 
 impl SendQueue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        // Each change is complete before anything can fail.
+        // No update can panic halfway, so the state is consistent even if the lock is poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -341,7 +341,7 @@ impl SendQueue {
     }
 }
 
-/// The events that an earlier process has left.
+/// Reads the events that a previous process has spooled.
 pub(super) fn read_spool(file: &Path) -> Vec<String> {
     use std::io::Read as _;
     let mut text = String::new();

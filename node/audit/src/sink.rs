@@ -39,7 +39,7 @@ pub(super) struct SinkContext {
     pub(super) host: String,
     /// The number of events that wait for a collector.
     pub(super) pending_gauge: IntGauge,
-    /// The file in which they survive a restart of the node.
+    /// The file that keeps undelivered events across a restart.
     pub(super) spool: Option<PathBuf>,
     /// Whether an output has already loaded the spool file of an earlier process.
     pub(super) spool_loaded: Arc<AtomicBool>,
@@ -283,7 +283,8 @@ impl DatagramSyslog {
         }
         self.connect()?.send(message.as_bytes())?;
         match (&self.target, sent) {
-            // A UDP error arrives late: it was the previous message that did not arrive.
+            // UDP errors are reported on the next send, so this one means that the previous message
+            // was lost.
             (SyslogTarget::Udp(_), Some(Err(error))) => Err(error),
             _ => Ok(()),
         }

@@ -93,10 +93,13 @@ fn file_has_one_json_object_per_line_with_apereo_keys() {
     assert!(lines[1].get("requestId").is_none());
     assert_eq!(lines[1]["who"], "eve\n\"\u{7}");
     assert_eq!(lines[1]["clientIpAddress"], "local");
-    assert!(lines[1]["what"].as_str().unwrap().len() < 2100, "bounded");
+    assert!(
+        lines[1]["what"].as_str().unwrap().len() < 2100,
+        "long values must be truncated"
+    );
     assert_eq!(lines.len(), 2);
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();
-    assert_eq!(mode & 0o137, 0, "not for everyone: {mode:o}");
+    assert_eq!(mode & 0o137, 0, "permissions are too broad: {mode:o}");
     assert_eq!(counter_value(&registry, "castor_audit_events_total"), 2.0);
     assert_eq!(counter_value(&registry, "castor_audit_dropped_total"), 0.0);
 }
@@ -144,7 +147,7 @@ fn syslog_format_depends_on_transport() {
     for (target, expected) in [
         (
             SyslogTarget::Udp(udp.local_addr().unwrap()),
-            // An id has at most 32 characters.
+            // The MSGID is truncated to 32 characters.
             format!(
                 "<86>1 2026-07-01T00:00:00.123000Z cas1 castor {pid} SERVICE_ACCESS_ENFORCEMENT_TRIGG - "
             ),
@@ -167,7 +170,7 @@ fn syslog_format_depends_on_transport() {
         };
         let message = std::str::from_utf8(&buffer[..length]).unwrap();
         let json = message.strip_prefix(&expected);
-        let json = json.unwrap_or_else(|| panic!("{message} begins otherwise than {expected}"));
+        let json = json.unwrap_or_else(|| panic!("{message} does not start with {expected}"));
         let json: serde_json::Value = serde_json::from_str(json).unwrap();
         assert_eq!(json["action"], "SERVICE_ACCESS_ENFORCEMENT_TRIGGERED");
     }
@@ -183,7 +186,7 @@ fn unreachable_udp_receiver_counts_drops() {
     config.syslog = SyslogTarget::Udp(address);
     let (audit, registry) = start_audit(&config);
     let dropped = || counter_value(&registry, "castor_audit_dropped_total");
-    // The kernel reports a rejection with a later send, and several of them as one.
+    // The kernel reports a rejection with a later send, and may coalesce several rejections.
     let mut sent = 0;
     while dropped() < 9.0 {
         assert!(sent < 10_000, "only {} drops were noticed", dropped());
@@ -191,7 +194,10 @@ fn unreachable_udp_receiver_counts_drops() {
         audit.flush(Duration::from_secs(60));
         sent += 1;
     }
-    assert!(dropped() < f64::from(sent), "the last one is not known yet");
+    assert!(
+        dropped() < f64::from(sent),
+        "the last drop has not been detected yet"
+    );
 }
 
 #[test]
@@ -240,19 +246,22 @@ fn full_disk_stays_failed_until_line_is_flushed() {
     };
     let when = Clock::manual(WHEN_MS).timestamp();
     writer.write("A", "{}", when);
-    assert!(!writer.failing, "nothing is known before the flush");
+    assert!(!writer.failing, "the failure is detected only on flush");
     for _ in 0..3 {
         writer.flush();
         assert!(writer.failing);
         writer.write("A", "{}", when);
-        assert!(writer.failing, "a line in the buffer has not arrived");
+        assert!(
+            writer.failing,
+            "a buffered write does not clear the failure"
+        );
     }
     std::fs::remove_file(&path).unwrap();
     // What is left in the buffer is lost because of the full disk.
     let _ = writer.sink.reopen();
     writer.written = false;
     writer.flush();
-    assert!(writer.failing, "no line was written since");
+    assert!(writer.failing, "an empty flush does not clear the failure");
     writer.write("A", "{}", when);
     writer.flush();
     assert!(!writer.failing);
@@ -360,7 +369,7 @@ fn recent_events_are_bounded_and_independent_of_output() {
     assert_eq!(
         who(0),
         format!("user{}", MAX_RECENT_EVENTS + 6),
-        "the newest first"
+        "the newest event comes first"
     );
     assert_eq!(who(MAX_RECENT_EVENTS - 1), "user7");
     assert!(!recent[0].json.contains("abcdefghijklmnopqrstuvwxyz"));
@@ -389,7 +398,7 @@ fn refusal_has_extra_fields_and_is_not_evicted_by_events() {
         audit.flush(Duration::from_secs(10));
     }
     let [refusal] = &audit.refusals()[..] else {
-        panic!("one refusal")
+        panic!("expected exactly one refusal")
     };
     let url = refusal.details.service.as_deref().unwrap();
     assert!(

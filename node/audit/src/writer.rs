@@ -144,7 +144,8 @@ impl AuditWriter {
 
     pub(super) fn flush(&mut self) {
         match self.sink.flush() {
-            // Only a successful flush proves recovery, because a full disk is not detected before.
+            // Only a successful flush proves recovery, because a buffered write does not detect a
+            // full disk.
             Ok(()) if self.failing && self.written => {
                 tracing::info!("audit events are written again");
                 self.failing = false;

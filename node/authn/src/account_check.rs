@@ -10,7 +10,8 @@ use super::attributes::IncompleteSource;
 use super::conflicts::{NameCheck, check_name};
 use super::{AccountDetails, AuthenticatorChain, AuthnRejection, HandlerOutcome};
 
-/// What a source still has of an account that logins no longer find.
+/// The result of searching a source, by name and by id, for an account that may have been renamed
+/// or removed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccountTrace {
     /// Whether the user name exists, even for an account that cannot log in.

@@ -137,7 +137,7 @@ mod tests {
         let other_key = assigned_passes(&users, &key(2), 1);
         assert!(
             count_changed(&first, &other_key) > SAMPLE_SIZE / 4,
-            "the key decides nothing"
+            "the result does not depend on the key"
         );
     }
 

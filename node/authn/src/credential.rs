@@ -39,7 +39,7 @@ impl PasswordCredential {
     ///
     /// # Errors
     ///
-    /// As for [`Credential::new`].
+    /// As for [`Self::new`].
     pub fn from_input(
         username: &str,
         password: &str,

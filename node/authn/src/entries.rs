@@ -113,7 +113,7 @@ pub(super) struct ParsedEntries {
 pub(super) fn parse_entries(text: &str) -> ParsedEntries {
     let mut entries = ParsedEntries::default();
     let mut may_be_split_wrongly = false;
-    // One entry at a time: the syntax tree of a whole file takes many times its size.
+    // Parse one entry at a time, because the syntax tree of a whole file takes many times its size.
     let blocks = split_blocks(text);
     let last = blocks.len().saturating_sub(1);
     for (index, (line, block)) in blocks.into_iter().enumerate() {

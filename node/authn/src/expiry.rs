@@ -11,14 +11,14 @@ use jiff::tz::TimeZone;
 
 use super::{AuthnRejection, ExpiryWarning, PasswordVersion};
 
-/// Attributes with the expiry of a password: FreeIPA's, and the one that Active Directory computes from all its
+/// The password expiry attributes of FreeIPA and Active Directory. The latter is computed from all
 /// policies.
 pub(super) const PASSWORD_EXPIRY_ATTRS: [&str; 2] = [
     "krbPasswordExpiration",
     "msDS-UserPasswordExpiryTimeComputed",
 ];
 
-/// The attributes of FreeIPA, Active Directory and Unix accounts.
+/// The account expiry attributes of FreeIPA, Active Directory and Unix accounts.
 pub(super) const ACCOUNT_EXPIRY_ATTRS: [&str; 3] =
     ["krbPrincipalExpiration", "accountExpires", "shadowExpire"];
 

@@ -26,7 +26,7 @@ pub enum AuthnRejection {
     OutsideHours,
     /// The user may not log in from this machine.
     InvalidWorkstation,
-    /// Several entries match the name.
+    /// Several entries match the name, or it is already taken by another account.
     Ambiguous,
     /// The entry has no password.
     NoPassword,
@@ -83,7 +83,8 @@ pub struct AccountDetails {
     pub stored_name: Option<String>,
     /// `None` if the source does not reveal password changes.
     pub password_version: Option<PasswordVersion>,
-    /// When this node read the hash, if each node has its own copy. Copies can differ in their salts.
+    /// When this node loaded the password hash. Set only if each node has its own copy of the hash,
+    /// possibly with a different salt.
     pub password_loaded_at: Option<tokio::time::Instant>,
     /// Set if the password expires soon.
     pub expiry_warning: Option<ExpiryWarning>,

@@ -108,7 +108,7 @@ impl std::fmt::Debug for StoredHash {
 }
 
 impl StoredHash {
-    /// Changes with the hash.
+    /// Returns a version that changes whenever the hash does.
     pub(crate) fn version(&self) -> PasswordVersion {
         PasswordVersion::from_values([&self.hash])
     }
@@ -116,7 +116,7 @@ impl StoredHash {
     /// Reads `$argon2id$v=19$m=..,t=..,p=..$salt$hash`.
     ///
     /// # Errors
-    /// The text is malformed, names another algorithm, or has a cost above the limits.
+    /// Fails if the text is malformed, names another algorithm, or has a cost above the limits.
     pub fn parse(text: &str) -> Result<Self, HashError> {
         let phc = PasswordHash::new(text).map_err(|_| HashError::Malformed)?;
         if phc.algorithm.as_str() != "argon2id" || phc.version != Some(19) {
@@ -210,7 +210,7 @@ pub fn derive_key(passphrase: &str, salt: &[u8]) -> Option<Zeroizing<[u8; HASH_B
 /// Hashes a password for the users file, as a PHC string.
 ///
 /// # Errors
-/// Argon2 does not allow the cost.
+/// Fails if Argon2 rejects the cost parameters.
 pub fn hash(password: &str, cost: Argon2Cost, rng: &Rng) -> Result<String, HashError> {
     let salt = rng.bytes::<SALT_BYTES>();
     let mut out = [0u8; HASH_BYTES];
@@ -254,11 +254,11 @@ impl std::fmt::Debug for HashPool {
 }
 
 impl HashPool {
-    /// Starts `threads` threads behind a queue for `queue` waiting checks. They end when the pool is
-    /// dropped.
+    /// Starts `threads` workers, with room for `queue` waiting checks. The workers exit when the
+    /// pool is dropped.
     ///
     /// # Errors
-    /// The system cannot start a thread.
+    /// Fails if a thread cannot be started.
     pub fn start(threads: usize, queue: usize) -> std::io::Result<Self> {
         Self::start_with_memory_limit(threads, queue, u64::MAX)
     }
@@ -346,16 +346,13 @@ impl HashPool {
     }
 }
 
-#[expect(
-    clippy::expect_used,
-    reason = "a constant name that the library accepts"
-)]
+#[expect(clippy::expect_used, reason = "the metric name is a valid constant")]
 fn new_cpu_counter() -> Counter {
     Counter::new(
         "castor_authn_hash_cpu_seconds_total",
         "CPU time for password hashing; part of `process_cpu_seconds_total`.",
     )
-    .expect("a valid name")
+    .expect("the metric name is valid")
 }
 
 /// Runs `work`, and adds the CPU time that it used on this thread to the counter.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct PasswordVersion(u32);
 
 impl PasswordVersion {
-    /// Computes the version from such values.
+    /// Computes the version from a stored hash or from password change times.
     pub fn from_values(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 password version v1");
         for value in values {

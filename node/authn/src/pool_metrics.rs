@@ -19,11 +19,8 @@ impl LdapPoolMetrics {
         let gauge = |metric: &str, help: &str| {
             // The name of the directory is a constant label, so that two directories can register two collectors.
             let opts = Opts::new(metric, help).const_label(LABELS[0], name);
-            #[expect(
-                clippy::expect_used,
-                reason = "constant names that the library accepts"
-            )]
-            GaugeVec::new(opts, &LABELS[1..]).expect("a valid name")
+            #[expect(clippy::expect_used, reason = "the metric names are valid constants")]
+            GaugeVec::new(opts, &LABELS[1..]).expect("the metric name is valid")
         };
         let gauges = [
             gauge("castor_ldap_connections", "Connections to the directory."),

@@ -166,7 +166,11 @@ mod tests {
             assert_eq!(resolve(&[stored], entered, false), None, "{entered}");
             assert_eq!(resolve(&[stored], entered, true).as_deref(), Some(stored));
         }
-        assert_eq!(resolve(&["anna", "Anna"], "ANNA", true), None, "which one?");
+        assert_eq!(
+            resolve(&["anna", "Anna"], "ANNA", true),
+            None,
+            "the name is ambiguous"
+        );
     }
 
     #[tokio::test]

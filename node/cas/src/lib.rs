@@ -13,8 +13,8 @@
 //! | `/v1/tickets`, `/v1/users` | `rest` | the REST protocol of Apereo CAS |
 //! | `/samlValidate` | `saml_validate` | SAML 1.1, browser/artifact profile |
 //!
-//! Shared by them: `validation`, `pgt_callback`, [`outcome`] and [`response`] (the result
-//! of a validation and its formats).
+//! The endpoints share `validation`, `pgt_callback`, [`outcome`] and [`response`] (the result of a
+//! validation and its formats).
 
 mod login;
 mod logout;
@@ -77,7 +77,7 @@ pub fn router(sso: &Arc<Sso>) -> Router {
     router.with_state(Arc::clone(sso))
 }
 
-/// A HEAD request would consume or issue a ticket and discard the response.
+/// Rejects HEAD requests, which would consume or issue a ticket and discard the response.
 fn refuse_head(endpoint: MethodRouter<Arc<Sso>>) -> MethodRouter<Arc<Sso>> {
     endpoint.head(|| async { StatusCode::METHOD_NOT_ALLOWED })
 }

@@ -1,9 +1,10 @@
 //! `/logout`: ends the session of the browser.
 //!
-//! The sealed cookie is enough, even if it is bound to another address or browser, so that users can log out after
-//! their address has changed. A request that the browser makes by itself, such as a prefetch, ends nothing
-//! ([`prefetch`]). `url` of CAS 2 is ignored. `service` is followed only if it is registered and the configuration
-//! allows it, because otherwise a link to this page could lead users to any site.
+//! The sealed cookie is enough, even if it is pinned to another address or browser, so that users
+//! can log out after their address has changed. A request that the browser makes by itself, such as
+//! a prefetch, does not end the session ([`prefetch`]). The CAS 2 parameter `url` is ignored.
+//! `service` is followed only if it is registered and the configuration allows it, because
+//! otherwise a link to this page could lead users to any site.
 
 use axum::response::Response;
 use http::{Method, StatusCode};

@@ -16,7 +16,8 @@ pub enum CasErrorCode {
     UnauthorizedService,
     /// The service may not use proxy tickets.
     UnauthorizedServiceProxy,
-    /// The URL for the proxy-granting ticket is malformed or did not accept it.
+    /// The proxy callback URL is malformed, or the callback did not accept the proxy-granting
+    /// ticket.
     InvalidProxyCallback,
     /// The server cannot decide now.
     InternalError,
@@ -120,7 +121,7 @@ impl ValidationOutcome {
         }
     }
 
-    /// Parameters are missing.
+    /// Reports that required parameters are missing.
     pub fn missing_parameters() -> Self {
         let text = "'service' and 'ticket' parameters are both required";
         Self::failure(
@@ -130,7 +131,7 @@ impl ValidationOutcome {
         )
     }
 
-    /// A SAML validation without a service.
+    /// Reports that a SAML validation names no service.
     pub fn missing_target() -> Self {
         let text = "The parameter 'TARGET' is required";
         Self::failure(
@@ -140,7 +141,7 @@ impl ValidationOutcome {
         )
     }
 
-    /// Parameters that cannot be parsed.
+    /// Reports that the parameters cannot be parsed.
     pub fn bad_request(error: impl std::fmt::Display) -> Self {
         let text = format!("The request is malformed: {error}");
         Self::failure(
@@ -150,8 +151,8 @@ impl ValidationOutcome {
         )
     }
 
-    /// The ticket is invalid. The text quotes its beginning, so that administrators can find it in
-    /// logs.
+    /// Reports an invalid ticket. The text quotes its beginning, so that administrators can find it
+    /// in logs.
     pub fn not_recognized(ticket: &str) -> Self {
         let excerpt: String = ticket.chars().take(64).collect();
         let text = format!("Ticket '{excerpt}' not recognized");
@@ -184,7 +185,7 @@ impl ValidationOutcome {
         }
     }
 
-    /// A ticket of a kind that this endpoint does not validate.
+    /// Reports a kind of ticket that this endpoint does not validate.
     pub fn wrong_kind(ticket: &str) -> Self {
         let excerpt: String = ticket.chars().take(64).collect();
         let text = format!(
@@ -194,7 +195,7 @@ impl ValidationOutcome {
             .with_detail("this endpoint does not validate this ticket type")
     }
 
-    /// The service requires fresh credentials.
+    /// Reports that `renew` was requested, but the ticket is not from a new login.
     pub fn not_from_new_login(ticket: &str) -> Self {
         let excerpt: String = ticket.chars().take(64).collect();
         let text = format!("Ticket '{excerpt}' was not issued on presentation of credentials");
@@ -202,7 +203,7 @@ impl ValidationOutcome {
             .with_detail("`renew` requires a ticket from a new login")
     }
 
-    /// The ticket was issued for another service, and is used up.
+    /// Reports that the ticket was issued for another service. It is consumed nonetheless.
     pub fn service_mismatch() -> Self {
         let text = "The ticket was issued for another service than the one supplied";
         Self::failure(
@@ -218,7 +219,8 @@ impl ValidationOutcome {
         Self::failure(CasErrorCode::UnauthorizedService, reason, text)
     }
 
-    /// The URL for the proxy-granting ticket did not accept it. The service ticket is used up.
+    /// Reports that the proxy callback did not accept the proxy-granting ticket. The service ticket
+    /// is consumed nonetheless.
     pub fn invalid_proxy_callback() -> Self {
         Self::failure(
             CasErrorCode::InvalidProxyCallback,
@@ -227,7 +229,7 @@ impl ValidationOutcome {
         )
     }
 
-    /// The URL for the proxy-granting ticket is ambiguous. The service ticket is used up.
+    /// Reports a malformed proxy callback URL. The service ticket is consumed nonetheless.
     pub fn malformed_proxy_callback() -> Self {
         Self::failure(
             CasErrorCode::InvalidProxyCallback,
@@ -236,7 +238,7 @@ impl ValidationOutcome {
         )
     }
 
-    /// No decision is possible now.
+    /// Reports a temporary failure, after which the client can retry.
     pub fn undecided() -> Self {
         Self::failure(
             CasErrorCode::InternalError,
@@ -274,7 +276,7 @@ impl ProxyOutcome {
         }
     }
 
-    /// Parameters are missing.
+    /// Reports that required parameters are missing.
     pub fn missing_parameters() -> Self {
         let text = "'pgt' and 'targetService' parameters are both required";
         Self::failure(
@@ -284,7 +286,7 @@ impl ProxyOutcome {
         )
     }
 
-    /// Parameters that cannot be parsed.
+    /// Reports that the parameters cannot be parsed.
     pub fn bad_request(error: impl std::fmt::Display) -> Self {
         let text = format!("The request is malformed: {error}");
         Self::failure(
@@ -294,7 +296,8 @@ impl ProxyOutcome {
         )
     }
 
-    /// The proxy-granting ticket is unknown. The text does not repeat what was sent, because it may be a credential.
+    /// Reports an unknown proxy-granting ticket. The text does not repeat what was sent, because it
+    /// may be a credential.
     pub fn not_recognized() -> Self {
         Self::failure(
             CasErrorCode::InvalidTicket,
@@ -312,7 +315,7 @@ impl ProxyOutcome {
         )
     }
 
-    /// The target is not registered, or the user may not use it.
+    /// Reports that the target is not registered, or that the user may not use it.
     pub fn unauthorized(reason: RefusalReason) -> Self {
         Self::failure(
             CasErrorCode::UnauthorizedService,
@@ -321,7 +324,7 @@ impl ProxyOutcome {
         )
     }
 
-    /// No decision is possible now.
+    /// Reports a temporary failure, after which the client can retry.
     pub fn undecided() -> Self {
         Self::failure(
             CasErrorCode::InternalError,

@@ -1,10 +1,11 @@
-//! Delivers a proxy-granting ticket to the URL that a service named (section 2.5.4 of the specification). This is
-//! one request with `pgtId` and `pgtIou`, over verified TLS.
+//! Delivers a proxy-granting ticket to the URL that a service named (section 2.5.4 of the
+//! specification). This is one request with `pgtId` and `pgtIou`, over verified TLS.
 //!
-//! The proxy policy of the service definition decides which URLs may get a ticket. For any other URL the validation
-//! goes on without a proxy-granting ticket, as in Apereo CAS. If an allowed URL cannot be reached, the validation fails
-//! with `INVALID_PROXY_CALLBACK`, and the proxy-granting ticket is destroyed. The validation also fails if the URL is
-//! ambiguous; the policy is then not even asked.
+//! The proxy policy of the service definition decides which URLs may get a ticket. For any other
+//! URL the validation succeeds without a proxy-granting ticket, as in Apereo CAS. If an allowed URL
+//! cannot be reached, the validation fails with `INVALID_PROXY_CALLBACK`, and the proxy-granting
+//! ticket is destroyed. The validation also fails if the URL is malformed or ambiguous, whether or
+//! not it matches the policy.
 
 use std::time::Duration;
 
@@ -25,9 +26,9 @@ const MAX_CALLBACK_URL_BYTES: usize = 2048;
 
 pub(crate) const MAX_PROXY_CHAIN: usize = 8;
 
-/// The time from the start of a validation to the end of its callback, even if `outbound.timeout`
-/// is longer. The reverse proxy waits three seconds and then tries another node, which would find
-/// the ticket consumed.
+/// The maximum time from the start of a validation to the end of its callback, even if
+/// `outbound.timeout` is longer. The reverse proxy waits three seconds and then tries another node,
+/// which would find the ticket consumed.
 const CALLBACK_TIME: Duration = Duration::from_millis(2_500);
 
 /// Statuses by which a service accepts the ticket. A redirect is not one of them, because it may lead to another
@@ -41,7 +42,7 @@ pub(crate) enum PgtDelivery {
     Delivered(TicketId),
     /// The policy does not allow the URL.
     NotAllowed,
-    /// The URL is ambiguous.
+    /// The URL is malformed or ambiguous.
     Malformed,
     /// The service did not accept the ticket.
     Failed,

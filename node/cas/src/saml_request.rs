@@ -1,8 +1,8 @@
 //! Parses the SOAP request of a SAML 1.1 validation: its ticket and its id.
 //!
-//! Clients send it with and without prefixes, headers, comments and white space, so only the namespace and the local
-//! name count. Size, depth and number of elements are limited. A document type is refused, because attacks on XML
-//! parsers need one.
+//! Clients send it with and without prefixes, headers, comments and white space, so only the
+//! namespace and the local name are compared. Size, depth and number of elements are limited. A
+//! document type is refused, because attacks on XML parsers need one.
 
 use quick_xml::events::{BytesRef, BytesStart, Event};
 use quick_xml::name::ResolveResult;
@@ -47,7 +47,7 @@ pub enum SamlRequestError {
 /// Reads the body of a request.
 ///
 /// # Errors
-/// [`SamlRequestError`].
+/// Fails if the body is too large or malformed, or does not contain exactly one artifact.
 pub fn parse(body: &[u8]) -> Result<SamlRequest, SamlRequestError> {
     if body.len() > MAX_REQUEST_BYTES {
         return Err(SamlRequestError::TooLarge);

@@ -1,6 +1,6 @@
 //! Validates a ticket, for every endpoint and format. The ticket is consumed before it is checked
-//! (rule 11), so it is spent even if the service is wrong, `renew` is not met, the user is denied,
-//! or a callback fails.
+//! (rule 11 in `docs/internals/claims.md`), so it is spent even if the service is wrong, `renew` is
+//! not met, the user is denied, or a callback fails.
 //!
 //! | endpoint | tickets | response |
 //! |---|---|---|
@@ -79,8 +79,8 @@ impl<'a> ValidationRequest<'a> {
         })
     }
 
-    /// Builds the claim for this request. It includes every parameter that can affect the response
-    /// (rule 4).
+    /// Builds the request that claims the ticket's single use in the cluster. It includes every
+    /// parameter that can affect the response (rule 4 in `docs/internals/claims.md`).
     fn claim<'b>(&'b self, request_id: &'b str, ticket: &'b TicketId) -> ClaimRequest<'b> {
         ClaimRequest {
             request_id,
@@ -119,7 +119,7 @@ impl<'a> TicketContent<'a> {
 }
 
 /// Validates the ticket if the request could be parsed. A node that is not ready reports every
-/// request as undecided, so that the proxy tries another node.
+/// request as undecided, so that the load balancer tries another node.
 pub(crate) async fn validate(
     context: &RequestContext<'_>,
     parsed: Result<ValidationRequest<'_>, ValidationOutcome>,
@@ -130,7 +130,7 @@ pub(crate) async fn validate(
     match parsed {
         Ok(validation) => validate_and_record(context, &validation).await,
         Err(outcome) => {
-            // The value is untrusted, so it is not logged.
+            // The service parameter is untrusted, so the audit event omits it.
             if let ValidationOutcome::Failure(failure) = &outcome {
                 let message = format!("{}: {}", failure.code.as_str(), failure.text);
                 let details = RefusalDetails::new(failure.reason, None);

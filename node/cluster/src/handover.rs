@@ -1,7 +1,9 @@
-//! Keeps a drained node running while the cluster still needs its vote or its sessions (`cluster.handover_timeout`).
+//! Keeps a drained node running while the cluster still needs its vote or its sessions
+//! (`cluster.handover_timeout`).
 //!
-//! An orchestrator stops several nodes at once, and none of them knows whether it will return. They exit in the order of their
-//! names, because a `StatefulSet` keeps its first pods. The later ones stay until those are back, or the voters have changed.
+//! An orchestrator stops several nodes at once, and none of them knows whether it will return. They
+//! exit in the order of their names, because a `StatefulSet` keeps its first pods. Later nodes keep
+//! running until the earlier ones have restarted, or the voters have changed.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Lets a node leave the cluster when it stops (`cluster.leave_on_stop`).
 //!
-//! A node announces it after its drain. Its peers wait until that process is gone, and then remove it as `castor members
-//! remove` does. If no peer hears the announcement, the node stays a member: silence does not mean that it has left.
+//! The node announces its departure after it has drained. Its peers wait until that process is
+//! gone, and then remove it as `castor members remove` does. If no peer hears the announcement, the
+//! node stays a member: silence does not mean that it has left.
 
 use std::time::Duration;
 

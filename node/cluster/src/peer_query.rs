@@ -50,7 +50,7 @@ impl std::fmt::Debug for PeerQueries {
 
 impl PeerQueries {
     /// Creates the client. Without `links`, every query fails. Register handlers with
-    /// [`Self::answer`], and then call [`Self::start`].
+    /// [`Self::register`], and then call [`Self::start`].
     pub fn new(handle: ReplicationHandle, links: Option<Arc<NetworkHandle>>) -> Self {
         Self {
             handle,

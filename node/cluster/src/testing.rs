@@ -3,7 +3,7 @@
 //! This module is always compiled, because a test feature would make every build compile the crate
 //! twice.
 
-#![expect(clippy::panic, clippy::unwrap_used, reason = "only tests use it")]
+#![expect(clippy::panic, clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -140,13 +140,16 @@ pub async fn wait_until(description: &str, done: impl Fn() -> bool) {
         }
     };
     let result = tokio::time::timeout(Duration::from_secs(30), wait).await;
-    result.unwrap_or_else(|_| panic!("{description}"));
+    result.unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }
 
 impl TestClusterNode {
     pub async fn wait_until_ready(&self) {
         let handle = self.cluster.handle();
-        wait_until("ready", || handle.readiness() == Readiness::Ready).await;
+        wait_until("the node is ready", || {
+            handle.readiness() == Readiness::Ready
+        })
+        .await;
         self.documents.wait_until_caught_up().await;
     }
 

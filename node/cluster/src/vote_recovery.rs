@@ -1,4 +1,5 @@
-//! Exchanges vote reports, so that a restarted voter can vote again within seconds (rule 41).
+//! Exchanges vote reports, so that a restarted voter can vote again within seconds (rule 41 in
+//! `docs/internals/claims.md`).
 
 use std::time::Duration;
 

@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(resolve(&no_args, variable()), PathBuf::from("/env.sock"));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("castor.toml");
-        // An invalid node name, as a host name can be.
+        // The node name is invalid, as one derived from the host name may be.
         std::fs::write(
             &file,
             "[node]\nname = \"A.B\"\n[ops]\nadmin_socket = \"/file.sock\"\n",

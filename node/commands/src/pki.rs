@@ -190,8 +190,8 @@ impl IssueArgs {
     }
 }
 
-/// Rejects a node that has no certificate yet, which is probably a typo. If no node has one,
-/// `--out` may be a directory for copies and any name is accepted.
+/// Rejects a node that has no certificate yet, which is probably a typo. With `--out`, any name is
+/// accepted if no certificates are found, because they may be kept elsewhere.
 fn require_existing_certificate(args: &IssueArgs) -> Result<(), CommandError> {
     let output_node = renewal::certificate_node_name(&args.out_dir().join("node.pem"));
     let mut nodes = renewal::nodes_with_certificates(&args.dir)?;

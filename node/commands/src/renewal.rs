@@ -354,7 +354,7 @@ mod tests {
         let again = advance_ca_rotation(&steps[3], now).unwrap();
         assert!(
             again.message.starts_with("step 1"),
-            "and from the beginning"
+            "the next rotation starts at step 1"
         );
     }
 }

@@ -201,7 +201,7 @@ fn accounts_test_honors_address() {
     assert!(failure.contains("certain IP addresses"), "{failure}");
     assert!(
         test(&["--address", "10.1.2.3"]).is_err(),
-        "without an application"
+        "--address requires --service"
     );
 }
 
@@ -222,7 +222,7 @@ fn accounts_test_works_without_cluster() {
         file.to_str().unwrap(),
     ];
     let Command::Accounts(args) = Cli::try_parse_from(argv).unwrap().command else {
-        panic!("another command");
+        panic!("expected the accounts command");
     };
     let failure = accounts::run(&args);
     assert!(
@@ -292,7 +292,10 @@ fn import_into_adds_only_missing_settings() {
         once
     );
     let before = std::fs::read_to_string(path_to("castor.toml.before")).unwrap();
-    assert_eq!(before, original, "nothing was added the second time");
+    assert_eq!(
+        before, original,
+        "a merge that adds nothing must keep the backup"
+    );
 
     std::fs::write(path_to("castor.toml"), "[ http ]\n").unwrap();
     merge().unwrap();

@@ -29,7 +29,7 @@ pub struct DirectoryConfigs(pub Vec<DirectoryConfig>);
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryConfig {
-    /// The name used in the audit log, in metrics and toward services.
+    /// The handler name that appears in the audit log, in metrics and in responses to services.
     #[serde(default = "name")]
     pub name: String,
     /// `ldaps://HOST` URLs, in failover order.

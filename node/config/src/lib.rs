@@ -215,7 +215,7 @@ impl Config {
         load(&ConfigSources::default()).map(|loaded| loaded.config)
     }
 
-    /// Returns the configured MFA voters. A standalone node is its own only voter.
+    /// Returns the configured MFA voters. On a standalone node, the default is the node itself.
     pub fn target_voters(&self) -> VoterSet {
         let voters: VoterSet = self.factors.voters.iter().cloned().collect();
         let cluster = &self.cluster;

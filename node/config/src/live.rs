@@ -68,7 +68,7 @@ impl LiveConfig {
         self.0.config.load()
     }
 
-    /// Returns the current configuration as an `Arc`, which may be held for long.
+    /// Returns the current configuration as an `Arc`, which may be held indefinitely.
     pub fn load_full(&self) -> Arc<Config> {
         self.0.config.load_full()
     }

@@ -87,7 +87,7 @@ impl NodeConfig {
     }
 
     /// Returns whether this node belongs to a new demo, so that no earlier process can have voted
-    /// on one-time codes (rule 23).
+    /// on one-time codes (rule 23 in `docs/internals/claims.md`).
     ///
     /// *Security*: outside a demo, an empty state directory proves nothing. A container without a
     /// volume loses its votes on restart.

@@ -455,7 +455,8 @@ fn longest_prefix_key<'a>(key: &str, known_keys: &'a [String]) -> Option<&'a str
     candidates.max_by_key(|candidate| candidate.len())
 }
 
-/// Number of inserted, removed, replaced or swapped characters between `a` and `b`.
+/// Returns the number of insertions, deletions, substitutions and transpositions that turn `a` into
+/// `b`.
 fn edit_distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.chars().collect();
     let b: Vec<char> = b.chars().collect();

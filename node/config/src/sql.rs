@@ -1,4 +1,5 @@
-//! `[[authn.sql]]`: databases with users and their password hashes, one table for each.
+//! `[[authn.sql]]`: databases with users and their password hashes. Each database has its own TOML
+//! table.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

@@ -38,7 +38,7 @@ fn load_with(text: &str, env: &[(&str, &str)], set: &[&str]) -> Result<LoadedCon
 }
 
 fn load_errors(text: &str) -> Vec<String> {
-    load_with(text, &[], &[]).expect_err("must be refused")
+    load_with(text, &[], &[]).expect_err("the configuration must be rejected")
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn missing_file_error_suggests_remedy() {
         "{message}"
     );
     assert!(message.contains("--config"), "{message}");
-    assert!(!message.contains('\n'), "one line: {message}");
+    assert!(!message.contains('\n'), "expected a single line: {message}");
 }
 
 #[test]
@@ -275,12 +275,12 @@ fn relative_paths_resolve_against_config_directory() {
     assert_eq!(
         config.services.folder,
         file.path.with_file_name("services"),
-        "from the file"
+        "a path in the file is relative to the file"
     );
     assert_eq!(
         config.authn.file.path,
         PathBuf::from("users.toml"),
-        "from --set: where the command runs"
+        "a path from --set is relative to the working directory"
     );
 }
 
@@ -399,7 +399,7 @@ fn every_setting_has_doc_and_default_in_range() {
     let mut specs = Vec::new();
     Config::describe(&mut specs);
     let keys: Vec<_> = specs.into_iter().flat_map(|section| section.keys).collect();
-    assert!(keys.len() > 40, "the table is complete");
+    assert!(keys.len() > 40, "too few settings were found");
     for key in keys {
         assert!(key.doc.ends_with('.'), "{}: {:?}", key.key, key.doc);
     }
@@ -469,7 +469,11 @@ fn reload_applies_changes_and_reports_those_needing_restart() {
     std::fs::write(&file.path, "[log]\nlevel = 1\n").unwrap();
     let message = live.reload().unwrap_err().to_string();
     assert!(message.contains("castor.toml:2: log.level: "), "{message}");
-    assert_eq!(live.load().log.level.0, "debug", "the old one stays");
+    assert_eq!(
+        live.load().log.level.0,
+        "debug",
+        "a failed reload keeps the previous value"
+    );
 }
 
 #[test]

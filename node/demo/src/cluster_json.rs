@@ -51,7 +51,7 @@ pub(super) struct ClusterNode {
     pub(super) name: String,
     /// The node's direct URL, including the context path.
     pub(super) url: String,
-    /// The same on the port of `http.primary_listen`, which nginx tries first.
+    /// The node's URL on the port of `http.primary_listen`, which nginx tries first.
     pub(super) primary_url: String,
     pub(super) ops_url: String,
     pub(super) admin_socket: PathBuf,

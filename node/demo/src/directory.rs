@@ -176,7 +176,7 @@ impl DemoDirectory {
             .arg(self.folder.join("slapd.conf"))
             .arg("-h")
             .arg(self.url())
-            // In the foreground.
+            // Keep slapd in the foreground.
             .args(["-d", "0"])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

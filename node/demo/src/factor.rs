@@ -137,7 +137,7 @@ mod tests {
         let listener =
             castor_server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
         let ListenAddress::Tcp(address) = listener.listen().clone() else {
-            panic!("TCP")
+            panic!("expected a TCP address")
         };
         let timeout = Duration::from_secs(10);
         let options = ListenerOptions {
@@ -167,7 +167,10 @@ mod tests {
         let (_running, public_url) = start_mock();
         let (password, service) = ("p", "http://127.0.0.1:1/secret");
         let first = try_enroll(&client, &public_url, dir.path(), password, service).await;
-        assert!(first.is_err(), "there was no session");
+        assert!(
+            first.is_err(),
+            "the first attempt must fail because no session was created"
+        );
         let credentials = enroll(&client, &public_url, dir.path(), password, service)
             .await
             .unwrap();

@@ -255,7 +255,8 @@ fn supplied_definitions(args: &DemoArgs, folder: &Path) -> anyhow::Result<Vec<(P
     Ok(supplied.into_iter().filter_map(with_target).collect())
 }
 
-/// Other definitions in `folder` must not apply to a public demo, but the demo may not delete them.
+/// Fails if `folder` has definitions that are not from `--services`. A public demo must not use
+/// them, and must not delete them either.
 fn reject_stray_definitions(folder: &Path, supplied: &[(PathBuf, PathBuf)]) -> anyhow::Result<()> {
     let mut stray = list_definitions(folder)?;
     stray.retain(|path| !supplied.iter().any(|(_, target)| target == path));
@@ -689,7 +690,7 @@ mod tests {
         assert_eq!(names.len(), 5);
         assert!(
             !text.contains(&state.password),
-            "the password itself is in the file"
+            "the file contains the plaintext password"
         );
         let error = write_with(entry(USERNAME)).unwrap_err().to_string();
         assert!(error.contains("leave out casuser"), "{error}");

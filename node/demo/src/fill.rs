@@ -1,4 +1,4 @@
-//! `--fill N`: has one node create synthetic sessions through the normal code path.
+//! `--fill N`: makes one node create synthetic sessions through the normal code path.
 //!
 //! The sessions are created in batches, which keeps each request short and allows progress reports.
 //! No browser has a cookie for them.

@@ -93,7 +93,7 @@ pub(super) fn render_config(dir: &Path, config: &ProxyConfig<'_>) -> anyhow::Res
     .render()
 }
 
-/// `localhost` means both loopback addresses where the machine has both.
+/// Returns the addresses to listen on. For `127.0.0.1` this includes `::1`, if it is available.
 fn listen_addresses(listen: IpAddr, port: u16) -> Vec<IpAddr> {
     let mut addresses = vec![listen];
     let v6 = IpAddr::V6(Ipv6Addr::LOCALHOST);
@@ -291,7 +291,7 @@ mod tests {
         let (others, _) = text.split_once("location @resend").unwrap();
         assert!(
             !others.contains("non_idempotent"),
-            "a password is sent once"
+            "nginx must not retry a password submission"
         );
     }
 

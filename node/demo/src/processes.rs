@@ -47,7 +47,8 @@ impl NodeProcess {
         self.child.as_ref().and_then(Child::id).or(self.adopted)
     }
 
-    /// Also checks the pid, in case another process listens on the same port.
+    /// Returns whether the node is ready. Also checks the pid, in case another process listens on
+    /// the same port.
     async fn is_ready_with_own_pid(&self, client: &DemoClient) -> bool {
         is_ready(client, &self.files).await && serving_pid(&self.files).await == self.pid()
     }
@@ -272,7 +273,7 @@ fn runs_config(pid: u32, config: &Path) -> bool {
             let path = argument.strip_prefix(b"--config=").unwrap_or(argument);
             folder.join(OsStr::from_bytes(path)) == config
         };
-        // An editor has the file in its command line too.
+        // Require `serve`, because an editor's command line may name the file too.
         arguments().any(|argument| argument == b"serve") && arguments().any(is_config)
     })
 }

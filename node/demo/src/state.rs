@@ -36,7 +36,7 @@ const NODE_PORT: u16 = 8501;
 /// Node ports are allocated in blocks of this size: HTTP, operations, cluster, and then the same
 /// for the next nodes.
 const PORT_BLOCK_SIZE: u16 = 20;
-/// From a node's HTTP port to its primary port.
+/// The offset from a node's HTTP port to its primary port.
 const PRIMARY_OFFSET: u16 = 200;
 const DEFAULT_NODE_COUNT: usize = 3;
 
@@ -210,7 +210,7 @@ impl DemoState {
     /// Checks that the TCP ports of the first `nodes` nodes, the applications and nginx are free.
     ///
     /// # Errors
-    /// Names the port that is in use.
+    /// Fails if a port is in use. The message names the port.
     pub(super) fn check_ports(&self, nodes: usize, nginx: bool) -> anyhow::Result<()> {
         let [first, second] = self.app_ports;
         let apps = [first, second, self.saml_app_port, self.oidc_app_port];
@@ -408,12 +408,12 @@ mod tests {
         assert_eq!(
             load(dir.path(), Some(2), true).unwrap().nodes.len(),
             5,
-            "none is forgotten"
+            "a smaller count does not remove nodes"
         );
         let mut ports = more.ports();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 5 + 5 * 4, "no port is given twice");
+        assert_eq!(ports.len(), 5 + 5 * 4, "all ports must be distinct");
     }
 
     #[test]
@@ -463,7 +463,7 @@ mod tests {
         let mut ports = second.ports();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 5 + 3 * 4, "no port is given twice");
+        assert_eq!(ports.len(), 5 + 3 * 4, "all ports must be distinct");
 
         second.nodes[1].http_port = taken;
         second.finalize_ports(dir.path()).unwrap();
@@ -475,7 +475,7 @@ mod tests {
         assert!(!without.contains("\"up\""), "{without}");
         assert!(
             DemoState::parse(&without).unwrap().ports_are_final,
-            "a folder of before"
+            "ports in an older state file are final"
         );
     }
 
@@ -519,7 +519,7 @@ mod tests {
         assert_eq!(
             std::fs::read_dir(dir.path()).unwrap().count(),
             1,
-            "nothing is left beside it"
+            "no temporary file remains"
         );
         assert!(write_private(&dir.path().join("no/such/folder"), b"").is_err());
     }

@@ -110,12 +110,12 @@ mod tests {
                 .load_or_issue("front", &["sso.example.org", "localhost"])
                 .unwrap(),
         );
-        assert_ne!(more, first, "a name was missing");
+        assert_ne!(more, first, "a new host name requires a new certificate");
         let late = open(NOW_MS + 392 * 86_400_000);
         assert_ne!(
             read(&late.load_or_issue("front", &["localhost"]).unwrap()),
             more,
-            "nearly expired"
+            "a nearly expired certificate is reissued"
         );
     }
 

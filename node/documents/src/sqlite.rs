@@ -186,7 +186,7 @@ impl SqliteDisk {
                  are slower"
             );
         }
-        // One flush for each commit.
+        // Sync to disk on every commit.
         connection.pragma_update(None, "synchronous", "FULL")?;
         if let Some(pages) = self.max_pages {
             connection.pragma_update_and_check(None, "max_page_count", pages, |_| Ok(()))?;
@@ -384,12 +384,12 @@ mod tests {
         assert_eq!(
             loaded.read_only,
             Some(in_use),
-            "two processes never write one file"
+            "a store that is in use opens read-only"
         );
         assert_eq!(
             second.versions().read().len(),
             1,
-            "but the second one reads it"
+            "a read-only store still loads its documents"
         );
         drop(store);
         let (store, _) = open(disk(folder.path())).unwrap();

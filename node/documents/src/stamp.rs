@@ -11,7 +11,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::time::WallMs;
 use serde::{Deserialize, Serialize};
 
-/// The timestamp of a version. Stamps are compared field by field.
+/// The timestamp of a version. Stamps are ordered by their fields, in declaration order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct VersionStamp {

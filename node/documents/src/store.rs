@@ -295,7 +295,7 @@ mod tests {
         assert_eq!(
             store.versions().read().iter().count(),
             1,
-            "memory still has it"
+            "the lost version is still in memory"
         );
     }
 

@@ -1,8 +1,9 @@
 //! The versions of all documents on a node.
 //!
 //! The latest version of a document is current, and the others are its history. Nodes that have
-//! joined the same versions, in any order, keep the same ones. Deletions are kept forever. Of two
-//! concurrent edits, the loser stays in the history and is reported by [`VersionSet::conflict`].
+//! joined the same versions, in any order, keep the same ones. A deleted document keeps its
+//! tombstone forever. Of two concurrent edits, the loser stays in the history and is reported by
+//! [`VersionSet::conflict`].
 
 use std::collections::BTreeMap;
 

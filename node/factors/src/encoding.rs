@@ -86,7 +86,7 @@ fn to_half_width(c: char) -> char {
     }
 }
 
-/// The zeros of the scripts whose keyboards have digits of their own. Each is followed by its other nine digits.
+/// The digit zero of each supported script. The digits 1 to 9 are the next nine code points.
 const ZEROS: [char; 19] = [
     '0', '\u{660}', '\u{6f0}', '\u{7c0}', '\u{966}', '\u{9e6}', '\u{a66}', '\u{ae6}', '\u{b66}',
     '\u{be6}', '\u{c66}', '\u{ce6}', '\u{d66}', '\u{e50}', '\u{ed0}', '\u{f20}', '\u{1040}',

@@ -12,7 +12,7 @@ use crate::{SecretText, base64url, encoding};
 /// The number of codes that a user gets.
 pub const CODES_PER_SET: usize = 10;
 
-/// Without 0, O, 1 and I, which look alike on paper.
+/// The alphabet omits 0, O, 1 and I, which look alike on paper.
 const ALPHABET: &[u8; 32] = b"23456789ABCDEFGHJKLMNPQRSTUVWXYZ";
 
 /// 80 bits, which is enough entropy for a fast hash to be safe.

@@ -15,7 +15,10 @@ impl SecretText {
     pub(crate) fn build(max_bytes: usize, write: impl FnOnce(&mut String)) -> Self {
         let mut text = Zeroizing::new(String::with_capacity(max_bytes));
         write(&mut text);
-        debug_assert!(text.len() <= max_bytes, "the buffer has grown");
+        debug_assert!(
+            text.len() <= max_bytes,
+            "the secret exceeded its preallocated buffer"
+        );
         Self(text)
     }
 }

@@ -315,7 +315,7 @@ mod tests {
             let TokenVerification::Valid(clock) =
                 token.verify(&TokenClock::default(), &code, timestamp(now))
             else {
-                panic!("{code} is right");
+                panic!("the current code {code} was rejected");
             };
             assert_eq!(
                 token.verify(&clock, &code, timestamp(now)),
@@ -355,7 +355,7 @@ mod tests {
             let TokenVerification::NeedsResync(clock) =
                 token.verify(&TokenClock::default(), &code(now), timestamp(now))
             else {
-                panic!("one code alone proves nothing");
+                panic!("a code outside the window must require resynchronization");
             };
             // Neither the same code nor one with a different drift confirms it.
             let again = token.verify(&clock, &code(now), timestamp(now));

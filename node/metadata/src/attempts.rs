@@ -32,7 +32,7 @@ pub(crate) struct FetchAttempts(Mutex<Inner>);
 struct Inner {
     /// The last attempt for each URL.
     attempts: HashMap<String, FetchAttempt>,
-    /// By source.
+    /// The latest failure of each source.
     failures: BTreeMap<String, SourceFailure>,
 }
 

@@ -28,7 +28,7 @@ use castor_cluster::documents::{DocumentChange, Precondition, SAML_METADATA};
 pub(crate) const MAX_VERBATIM_BYTES: usize = 32 << 20;
 /// The size before base64 encoding. It leaves room in the document for the other fields.
 const MAX_PART_BYTES: usize = MAX_VERSION_BYTES / 4 * 3 - 4096;
-/// Higher levels take twice the time and gain little, because most of the remaining data is keys.
+/// Higher levels take twice the time and gain little, because public keys do not compress.
 const ZLIB_LEVEL: u8 = 3;
 /// A shorter `cacheDuration` is raised to this.
 const MIN_CACHE_SECS: u64 = 300;
@@ -86,7 +86,7 @@ pub(crate) struct ValidatedMetadata {
 #[derive(Serialize, Deserialize)]
 struct MetadataPart {
     digest: String,
-    /// Deflate, as base64.
+    /// The deflated bytes, in base64.
     data: String,
 }
 

@@ -21,8 +21,8 @@ struct DefinitionRef {
     name: String,
 }
 
-/// For each SP that has several definitions with the same `evaluationOrder`, those definitions,
-/// oldest first.
+/// Maps an entity id to the definitions that tie on `evaluationOrder`, oldest first. Contains only
+/// SPs with such duplicates.
 #[derive(Debug, Default)]
 pub(crate) struct DuplicateDefinitions(BTreeMap<String, Vec<DefinitionRef>>);
 

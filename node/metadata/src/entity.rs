@@ -38,7 +38,7 @@ impl SpEntity {
         }
     }
 
-    /// Does not decompress anything.
+    /// Returns the SP's encryption support without decompressing its metadata.
     pub(crate) fn encryption_support(&self) -> Option<EncryptionSupport> {
         match self {
             Self::Parsed(provider) => Some(provider.encryption_support()),

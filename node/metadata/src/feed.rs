@@ -322,7 +322,7 @@ impl MetadataFeed {
 
 /// The nice value of the thread that processes large metadata.
 const BACKGROUND_NICE: i32 = 10;
-/// From this size on, metadata is processed at low priority, and its SPs are kept compressed.
+/// Metadata of at least this size is processed at low priority, and its SPs are kept compressed.
 pub(crate) const LARGE_METADATA_BYTES: usize = 1 << 20;
 
 /// Runs `work` on metadata of this length, at a lower priority than requests if it is large.

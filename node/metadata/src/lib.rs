@@ -181,7 +181,7 @@ impl Default for MetadataResolver {
 }
 
 impl MetadataResolver {
-    /// Creates a resolver. Without `network`, only local metadata is available.
+    /// Creates a resolver. Without a fetcher, only local metadata is available.
     pub fn new(network: Option<MetadataFetcher>) -> Self {
         let inner = Arc::new(Inner {
             feeds: ArcSwap::default(),
@@ -216,7 +216,8 @@ impl MetadataResolver {
     }
 
     /// Reloads the metadata if the cluster documents have changed, or waits for a reload in
-    /// progress. The node that handled the user's previous request may have just fetched it.
+    /// progress. The node that handled the user's previous request may have just fetched new
+    /// metadata.
     pub fn catch_up(&self, services: &ServiceRegistry, now: Timestamp) {
         for lane in ReloadLane::ALL {
             self.catch_up_lane(lane, services, now);

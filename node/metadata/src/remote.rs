@@ -82,7 +82,7 @@ pub(crate) fn reload(
             cached,
             entities,
             is_current,
-            // Remember the rejection, because a key change causes thousands.
+            // Remember the rejection, because a key change can invalidate thousands of entries.
             rejected_at: (!is_current && is_complete && state.is_mdq && state.problem.is_none())
                 .then_some(now),
         };

@@ -47,7 +47,7 @@ pub(crate) struct LoadedEntry {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
-    /// From the last usable metadata.
+    /// The SPs from the last usable metadata.
     pub(crate) entities: Arc<SpEntities>,
     /// Why the latest metadata is unusable.
     pub(crate) problem: Option<String>,

@@ -129,7 +129,7 @@ fn replacing_signer_invalidates_metadata() {
     resolver.refresh(&services, now());
     assert!(
         acs_url(&resolver, &services, WIKI).is_err(),
-        "no certificate yet"
+        "metadata is not trusted until the certificate file exists"
     );
     std::fs::write(&certificate, SIGNER.1).unwrap();
     resolver.refresh(&services, now());
@@ -227,7 +227,10 @@ fn compressed_sps_equal_uncompressed_ones() {
     assert!(large(ids[1]).registrar.is_some());
     assert_eq!(large(ids[1]).entity_attribute("category").count(), 1);
     let first = large(ids[0]);
-    assert!(Arc::ptr_eq(&first, &large(ids[0])), "it is read once");
+    assert!(
+        Arc::ptr_eq(&first, &large(ids[0])),
+        "the entity is parsed only once"
+    );
     large(ids[256]);
     assert_eq!(Arc::strong_count(&first), 1, "the cache is bounded");
 }
@@ -519,7 +522,7 @@ fn check_metadata_agrees_with_report() {
         resolver.refresh(&services, now());
         let report = resolver.report(now());
         let reported = report[0].problem.as_deref().unwrap_or_default();
-        assert_eq!(reported, problem, "the list says the same");
+        assert_eq!(reported, problem, "the report shows the same problem");
         assert!(problem.contains(part), "{part}: {problem}");
         assert_eq!(part.is_empty(), problem.is_empty(), "{problem}");
     }

@@ -75,7 +75,7 @@ struct DeviceConsent {
     authorization_code: String,
     /// The service ticket, which identifies this decision.
     ticket: String,
-    /// For the audit log. `None` on a page of release 0.1.
+    /// For the audit log. `None` if release 0.1 rendered the form.
     #[serde(default)]
     user: Option<String>,
 }

@@ -47,9 +47,10 @@ pub(crate) const DEVICE_REDIRECT_URI: &str = "castor://device";
 const DEFAULT_LIFETIME_SECS: u32 = 300;
 const MAX_LIFETIME_SECS: u32 = 1_800;
 const POLL_INTERVAL_SECS: u64 = 5;
-/// Limited because anyone who knows the id of a public client can make the cluster store it.
+/// Limited because anyone who knows the id of a public client can make the cluster store a scope
+/// string.
 const MAX_SCOPE_BYTES: usize = 1_024;
-/// A random user code may already be in use, but three collisions in a row are negligible.
+/// A random user code may already be in use, but three collisions in a row are very unlikely.
 const MAX_USER_CODE_ATTEMPTS: usize = 3;
 
 /// The secret with which the device polls.
@@ -326,7 +327,7 @@ mod tests {
         );
         assert!(
             !limiter.is_too_soon(&first, TicketTime::from_millis(15_000)),
-            "a device that never waits gets an answer, too"
+            "rejected polls do not restart the interval"
         );
     }
 }

@@ -68,7 +68,7 @@ impl SealedToken for AccessToken {
     const PREFIX: &str = "AT-";
 }
 
-/// The content of a refresh token (rule 37).
+/// The content of a refresh token (rule 37 in `docs/internals/replication.md`).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RefreshToken {
     pub(crate) grant: EncodedGrant,

@@ -65,7 +65,7 @@ pub enum DuoProtocolError {
     /// The body is not a Duo response.
     #[error("the response is not a valid Duo response")]
     MalformedResponse,
-    /// See [`jws::DuoProtocolError`].
+    /// The ID token is malformed, or its signature is invalid.
     #[error(transparent)]
     Token(#[from] jws::JwsError),
     /// The token is for another user, login, client or time.

@@ -256,7 +256,7 @@ impl fmt::Debug for ClaimsSet {
 /// Some libraries write times with fractions of a second.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "a number that is too big stays so, and is no date"
+    reason = "the cast saturates, and a saturated value is not a valid timestamp"
 )]
 fn floor_to_i64(number: f64) -> Option<i64> {
     number.is_finite().then(|| number.floor() as i64)

@@ -1,7 +1,9 @@
-//! The operations listener: health, metrics and status, read-only and without personal data.
+//! The operations listener. Its health, metrics and status routes are read-only and expose no
+//! personal data.
 //!
 //! Except for the probes, it serves only loopback, Unix sockets and the addresses in `ops.allow`.
-//! Requests that change state or show sessions go to the administration socket instead.
+//! Requests that change state or show sessions belong to the admin API, which this listener serves
+//! only to clients with `ops.token`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -115,8 +117,8 @@ impl Health {
     }
 
     /// Returns the probes for proxies on the CAS listener, below `prefix`. They respond with a
-    /// single word. `/status` also reports readiness, for proxies that were set up for Apereo CAS
-    /// 5.
+    /// single word. `/status` also reports readiness, because proxies that were set up for version
+    /// 5 of Apereo CAS check that path.
     pub fn probes(&self, prefix: &str) -> Router {
         let readiness = get(|State(health): State<Self>| async move {
             match health.readiness() {
@@ -150,7 +152,7 @@ struct OpsState {
 }
 
 /// Returns all routes of the operations listener, including `extra_routes`. The probes are open to
-/// any address, because a Helm chart cannot know that of the kubelet. All other routes require an
+/// any address, because a Helm chart cannot know the kubelet's address. All other routes require an
 /// allowed address.
 pub fn router(
     health: &Health,

@@ -27,7 +27,7 @@ pub enum LoggingError {
     /// The process has a subscriber already.
     #[error("logging is set up already")]
     AlreadyInitialized,
-    /// The thread that writes the log does not start.
+    /// The thread that writes the log could not be started.
     #[error("cannot start the log: {0}")]
     Thread(#[from] std::io::Error),
     /// The level does not parse.
@@ -99,7 +99,7 @@ impl Logging {
     ///
     /// # Errors
     ///
-    /// Fails if the level is invalid. The old one then stays.
+    /// Fails if the level is invalid. The previous level then remains in effect.
     pub fn set_level(&self, level: &LogLevel) -> Result<(), LoggingError> {
         let mut levels = self.lock_levels();
         let mut next = levels.clone();
@@ -130,7 +130,7 @@ impl Logging {
     }
 
     fn lock_levels(&self) -> MutexGuard<'_, LogLevels> {
-        // The levels are replaced as a whole, so a panic elsewhere leaves none half changed.
+        // The levels are replaced as a whole, so they are consistent even if the lock is poisoned.
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

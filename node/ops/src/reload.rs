@@ -277,7 +277,7 @@ impl Drop for WatchGuard {
 
 fn is_relevant(event: &notify::Event, paths: &BTreeSet<PathBuf>) -> bool {
     use notify::EventKind;
-    // Otherwise a reload, which reads the files, would cause the next one.
+    // Ignore reads, or each reload would trigger another.
     if matches!(event.kind, EventKind::Access(_)) {
         return false;
     }

@@ -111,7 +111,8 @@ fn unreachable_seeds(handle: &ReplicationHandle) -> Vec<UnreachableSeedInfo> {
     seeds.collect()
 }
 
-/// The peers' links come from gossip. This node's own come from the engine, which is more current.
+/// Returns the peers that each node reaches. The links of other nodes come from gossip, and local
+/// links from the engine, which is more current.
 fn links_by_node(
     handle: &ReplicationHandle,
     status: &engine::EngineStatus,

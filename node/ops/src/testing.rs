@@ -40,7 +40,7 @@ impl TestReplica {
         };
         tokio::time::timeout(std::time::Duration::from_secs(30), reached)
             .await
-            .expect("the replica does not get there");
+            .expect("timed out waiting for the expected readiness");
     }
 }
 

@@ -349,7 +349,8 @@ mod tests {
     async fn alternative_notations_do_not_bypass_check() {
         let resolver = Resolver::new();
         let timeout = Duration::from_secs(5);
-        // The system either reads it as an address, which is then checked, or finds none.
+        // The system resolver either fails, or parses the host as an address, which must then be
+        // rejected.
         for host in ["127.1", "0x7f000001", "2130706433"] {
             if let Ok(resolved) = resolver.resolve(host, 443, timeout).await {
                 let target = CallTarget::parse(&format!("https://{host}/")).unwrap();

@@ -177,8 +177,8 @@ async fn start_tls(
     ))
 }
 
-/// A common mistake in handmade certificates gets its own message, because that of the library does
-/// not explain it.
+/// Describes a TLS error. Using a CA certificate on a server is a common mistake, and gets a
+/// clearer message than rustls provides.
 fn describe_tls_error(error: &std::io::Error) -> String {
     let message = error.to_string();
     if message.contains("CaUsedAsEndEntity") {

@@ -204,12 +204,14 @@ impl OutboundClient {
         route.is_ok()
     }
 
-    /// Sends a request, and takes at most `outbound.timeout`.
+    /// Sends a request. The call is limited by `outbound.timeout`, or by `hook.timeout` for the
+    /// login hook.
     ///
     /// Cancel safe: dropping the future closes the connection.
     ///
     /// # Errors
-    /// [`CallError`]. An HTTP error status is not an error.
+    /// Fails if the call is not permitted, or no valid response arrives within the limits. A
+    /// response with an error status is returned as `Ok`.
     #[boxed]
     pub async fn call(&self, call: OutboundRequest) -> Result<OutboundResponse, CallError> {
         self.download(call, HeaderMap::new(), None).await
@@ -218,7 +220,8 @@ impl OutboundClient {
     /// Like `call`, with additional headers and optional time limits for a large response.
     ///
     /// # Errors
-    /// [`CallError`]. An HTTP error status is not an error.
+    /// Fails if the call is not permitted, or no valid response arrives within the limits. A
+    /// response with an error status is returned as `Ok`.
     #[boxed]
     pub async fn download(
         &self,

@@ -14,7 +14,7 @@ impl OutboundMetrics {
     /// Registers the metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let requests = IntCounterVec::new(
             Opts::new(

@@ -133,7 +133,10 @@ mod tests {
         assert!(!is_free(&limiter, "slow").await);
         assert!(is_free(&limiter, "other").await);
         let _third = limiter.acquire("other", 3, 2).await.unwrap();
-        assert!(!is_free(&limiter, "third").await, "three in all");
+        assert!(
+            !is_free(&limiter, "third").await,
+            "the total limit is reached"
+        );
         drop(first);
         assert!(is_free(&limiter, "slow").await);
     }
@@ -153,7 +156,7 @@ mod tests {
         let third = attempt(3).await.unwrap().unwrap();
         drop((held, third));
         let only = attempt(1).await.unwrap().unwrap();
-        assert!(attempt(1).await.is_err(), "all but one are gone");
+        assert!(attempt(1).await.is_err(), "the limit has shrunk to one");
         drop(only);
         assert!(attempt(1).await.is_ok());
     }

@@ -36,7 +36,8 @@ impl CallTarget {
     /// Parses a URL and drops its fragment, which is never sent.
     ///
     /// # Errors
-    /// [`CallError::Url`].
+    /// Returns [`CallError::Url`] if the URL is too long, malformed, contains credentials, or is
+    /// not HTTP or HTTPS.
     pub fn parse(url: &str) -> Result<Self, CallError> {
         if url.len() > MAX_URL_BYTES {
             return Err(CallError::Url("it is too long"));

@@ -255,7 +255,10 @@ async fn certificates_are_verified_and_cas_can_be_reloaded() {
         let url = format!("https://localhost:{}/", address.port());
         let error = outbound.call(request_to(&url)).await.unwrap_err();
         assert!(matches!(error, CallError::Tls(..)), "{error}");
-        assert!(error.is_transient(), "a certificate may be renewed");
+        assert!(
+            error.is_transient(),
+            "TLS errors are transient, because the certificate may be renewed"
+        );
     }
     assert_eq!(outcome_count(&registry, "tls"), 2);
     let file = ca_file(&untrusted);
@@ -532,7 +535,10 @@ async fn tls_is_tunneled_through_proxy() {
         .call(request_to(&format!("http://{direct}/")))
         .await
         .unwrap();
-    assert!(heads.try_recv().is_err(), "not through the proxy");
+    assert!(
+        heads.try_recv().is_err(),
+        "the request must bypass the proxy"
+    );
 }
 
 #[tokio::test]

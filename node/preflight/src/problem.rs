@@ -56,7 +56,8 @@ pub fn format_lines(problems: &[StartupProblem]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Returns whether a path is missing or is an empty file. A permission error needs an operator.
+/// Returns whether a path is missing, is an empty file, or has a transient I/O error. A permission
+/// error needs an operator.
 fn may_appear_later(path: &Path) -> bool {
     let result = std::fs::metadata(path).and_then(|metadata| {
         if metadata.is_dir() {
@@ -66,7 +67,7 @@ fn may_appear_later(path: &Path) -> bool {
         } else if metadata.is_file() {
             File::open(path)?.read(&mut [0]).map(|_| false)
         } else {
-            // A pipe would wait for a writer.
+            // Do not open a FIFO, which would block until it has a writer.
             Ok(false)
         }
     });
@@ -116,13 +117,19 @@ mod tests {
         let missing = dir.path().join("missing");
         assert!(may_appear_later(&missing));
         std::fs::write(&file, "").unwrap();
-        assert!(may_appear_later(&file), "it is being written");
+        assert!(
+            may_appear_later(&file),
+            "an empty file may still be being written"
+        );
         std::fs::write(&file, "wrong").unwrap();
         assert!(!may_appear_later(&file) && !may_appear_later(dir.path()));
         assert!(!may_appear_later(&file.join("below a file")));
         std::fs::remove_file(&file).unwrap();
         std::os::unix::fs::symlink(&missing, &file).unwrap();
-        assert!(may_appear_later(&file), "its mount is not there");
+        assert!(
+            may_appear_later(&file),
+            "the symlink's target may be mounted later"
+        );
         assert!(!is_transient(&ErrorKind::PermissionDenied.into()));
     }
 }

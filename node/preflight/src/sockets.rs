@@ -97,7 +97,10 @@ mod tests {
             "{message}"
         );
         std::fs::write(dir.path().join("file"), "").unwrap();
-        assert!(check_path("file/admin.sock").is_err(), "below a file");
+        assert!(
+            check_path("file/admin.sock").is_err(),
+            "the parent must be a directory"
+        );
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 

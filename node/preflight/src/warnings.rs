@@ -294,6 +294,9 @@ mod tests {
         std::fs::create_dir(dir.path().join("folder")).unwrap();
         let message = check("folder").0.unwrap_err();
         assert!(message.starts_with("audit.file: "), "{message}");
-        assert!(check("audit.log/below").0.is_err(), "below a file");
+        assert!(
+            check("audit.log/below").0.is_err(),
+            "the parent must be a directory"
+        );
     }
 }

@@ -254,7 +254,7 @@ pub(crate) fn sniff_issuer(message: &[u8]) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Returns whether the error leaves open if the message is authentic.
+/// Returns whether the signature could not be checked, as opposed to being invalid.
 pub(crate) fn is_inconclusive(error: &signature::XmlSignatureError) -> bool {
     use signature::XmlSignatureError::{
         NoCertificate, Sha1NotAllowed, Unsigned, UnsupportedAlgorithm,
@@ -265,7 +265,7 @@ pub(crate) fn is_inconclusive(error: &signature::XmlSignatureError) -> bool {
     )
 }
 
-/// A reason not to believe that a message comes from the SP it names.
+/// An error that casts doubt on a message's claimed issuer.
 pub(crate) trait UntrustedMessageError: std::fmt::Display {
     fn audit_reason(&self) -> RefusalReason;
 }

@@ -63,8 +63,8 @@ fn is_first_party_logo(logo: &str, acs_url: &str) -> bool {
     logo.starts_with("data:") || origin(logo).is_some_and(|logo| Some(logo) == origin(acs_url))
 }
 
-/// Returns the text in the first available of `languages`, falling back to English and then to any
-/// language.
+/// Returns the text in the first of `languages` that is available, falling back to English and then
+/// to any language.
 pub(crate) fn select_translation<'a>(
     texts: &'a LocalizedStrings,
     languages: &[LocaleTag],

@@ -23,8 +23,8 @@ pub(crate) struct SamlIssuer {
 }
 
 impl SamlIssuer {
-    /// Returns `None` if the public URL follows neither from `http.public_url` nor from the entity
-    /// id. It must not come from a request, because SPs compare URLs.
+    /// Returns `None` if `http.public_url` is unset and cannot be derived from the entity id. The
+    /// URL must not come from a request, because SPs compare URLs.
     pub(crate) fn from_config(config: &Config) -> Option<Self> {
         let configured = config.saml.entity_id.as_deref();
         let base = match &config.http.public_url {

@@ -89,7 +89,7 @@ pub struct SamlHealth {
 }
 
 impl SamlIdp {
-    /// Creates an identity provider for these SPs.
+    /// Creates an identity provider that looks up SPs with `resolver`.
     pub fn new(providers: MetadataResolver) -> Self {
         Self {
             inner: Arc::new(Inner {

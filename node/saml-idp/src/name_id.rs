@@ -80,7 +80,7 @@ fn format_suffix(format: &str) -> Option<String> {
     let (version, rest) = format
         .strip_prefix("urn:oasis:names:tc:saml:")?
         .split_once(':')?;
-    // SAML 1.0 had the second form.
+    // SAML 1.0 used `assertion#` instead of `nameid-format:`.
     let name = rest
         .strip_prefix("nameid-format:")
         .or(rest.strip_prefix("assertion#"))?;

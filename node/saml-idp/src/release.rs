@@ -51,8 +51,8 @@ impl SamlIdp {
         let released = user.release_to_sp(&provider)?;
         let is_opaque = sp.settings.name_id.is_opaque;
         names.username = Some(released.user);
-        // The user name would replace the missing attribute, and could equal another user's value
-        // of it.
+        // Do not fall back to the user name, which could equal another user's value of the missing
+        // attribute.
         if is_opaque && user.lacks_name_attribute() {
             names.username = None;
         }

@@ -73,7 +73,7 @@ pub(crate) struct PendingAuthnRequest {
     /// Whether the user must authenticate even with an SSO session.
     #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) force_authn: bool,
-    /// Set after a forced authentication, while the user reads a further page. Only a session that
+    /// Set after a forced authentication, while an interstitial page is shown. Only a session that
     /// was authenticated after `received_at` is then accepted.
     #[serde(rename = "s", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_forced: bool,
@@ -113,7 +113,8 @@ impl PendingAuthnRequest {
         !self.was_forced || authenticated_at >= self.received_at
     }
 
-    /// Seals the request in its state before (true) or after (false) a forced authentication.
+    /// Seals the request with reauthentication still required if `force_authn` is set, and
+    /// otherwise marked as done.
     fn to_forced_flow(&self, context: &RequestContext<'_>, force_authn: bool) -> Option<FlowState> {
         let request = Self {
             force_authn,

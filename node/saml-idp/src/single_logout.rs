@@ -56,7 +56,7 @@ pub(crate) async fn redirect(
     if query.is_empty()
         || form::find_single(query.as_bytes(), SamlMessageKind::Response.parameter()).is_some()
     {
-        // An SP returns the browser during front-channel logout.
+        // An SP has sent the browser back during front-channel logout.
         let received = binding::redirect::decode(query);
         let succeeded = !received.is_ok_and(|received| is_failure_response(&received));
         return continue_logout(&context, succeeded).await;
@@ -142,7 +142,7 @@ impl SamlIdp {
         let mut values = cookies::values(context.headers, cookie_name);
         let has_cookies = has_cookies || values.next().is_some();
         if received.kind == SamlMessageKind::Response {
-            // An SP returns the browser during front-channel logout.
+            // An SP has sent the browser back during front-channel logout.
             return if has_cookies {
                 continue_logout(context, !is_failure_response(received)).await
             } else {
@@ -220,7 +220,8 @@ impl SamlIdp {
         response
     }
 
-    /// Validates a logout request. One without a valid signature may be a forged link on any site.
+    /// Validates a logout request. Without a valid signature, the request could have been forged by
+    /// any site.
     fn check_logout_request(
         &self,
         context: &RequestContext<'_>,

@@ -55,11 +55,13 @@ fn response(now: Timestamp) -> AuthnResponse {
 
 fn main() -> BoxResult<()> {
     let mut arguments = std::env::args().skip(1);
-    let folder = arguments.next().ok_or("name a folder")?;
+    let folder = arguments
+        .next()
+        .ok_or("missing argument: output directory")?;
     let now = Timestamp::from_second(
         arguments
             .next()
-            .ok_or("give the time in seconds")?
+            .ok_or("missing argument: Unix time in seconds")?
             .parse()?,
     )?;
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");

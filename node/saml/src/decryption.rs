@@ -1,8 +1,8 @@
 //! Decrypts assertions and name identifiers from an IdP.
 //!
-//! All failures are indistinguishable, and the number of RSA operations per message is limited. RSA
-//! 1.5 is not supported, because its failures reveal the message key. Neither is RSA-OAEP with two
-//! different hashes, which the cryptographic library lacks.
+//! All failures are indistinguishable, and the number of RSA operations per message is limited.
+//! PKCS#1 v1.5 key transport is not supported, because its failures reveal the message key. Neither
+//! is RSA-OAEP with two different hashes, which the cryptographic library lacks.
 
 use aws_lc_rs::aead::{
     self, AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,

@@ -161,7 +161,7 @@ impl Certificate {
 fn subslice_range(part: &[u8], whole: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let range = start..start.checked_add(part.len())?;
-    // A parser may return a copy.
+    // Guard against a parser that returned a copy instead of a subslice.
     (whole.get(range.clone())? == part).then_some(range)
 }
 

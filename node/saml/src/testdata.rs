@@ -20,7 +20,7 @@ pub(crate) fn ec_credential() -> SamlCredential {
     SamlCredential::from_pem(sample!("ec.key"), sample!("ec.crt")).unwrap()
 }
 
-/// The key is RSA.
+/// Returns the SP's certificate, which has an RSA key.
 pub(crate) fn sp_certificate() -> Certificate {
     Certificate::parse(sample!("sp.crt")).unwrap()
 }

@@ -33,7 +33,7 @@ const EXECUTE: u16 = 0o1;
 ///
 /// # Errors
 ///
-/// Neither the group nor the access control list of the socket can be changed.
+/// Fails if neither the group nor the access control list of the socket can be changed.
 pub(super) fn grant_socket_access(path: &Path, group: u32) -> io::Result<()> {
     match chown(path, None, Some(group)) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

@@ -104,7 +104,7 @@ pub(super) enum AcceptedStream {
 ///
 /// # Errors
 ///
-/// The address is in use, is not one of this machine, or is not allowed.
+/// Fails if the address is in use, is not local, or is not allowed.
 pub fn bind(listen: &ListenAddress, group: Option<u32>) -> Result<Listener, BindError> {
     let bound = match listen {
         ListenAddress::Tcp(address) => bind_tcp(*address),
@@ -122,7 +122,7 @@ fn bind_tcp(address: SocketAddr) -> io::Result<Listener> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // Without this, a restart would have to wait until the system forgets old connections.
+    // Allow a restart to bind the address while old connections are in `TIME_WAIT`.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     if address.is_ipv6() {

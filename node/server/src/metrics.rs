@@ -17,7 +17,7 @@ impl ServerMetrics {
     ///
     /// # Errors
     ///
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let open = IntGaugeVec::new(
             Opts::new(

@@ -35,7 +35,7 @@ impl RequestMetrics {
     ///
     /// # Errors
     ///
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let requests = IntCounterVec::new(
             Opts::new(

@@ -78,7 +78,7 @@ pub struct ListenerOptions {
     pub name: &'static str,
     /// The limits.
     pub limits: ListenerLimits,
-    /// The memory that it shares with other listeners.
+    /// The memory budget that is shared with other listeners.
     pub admission: Option<Arc<AdmissionControl>>,
     /// TLS; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
@@ -188,7 +188,8 @@ async fn accept_loop(
     };
     loop {
         let next = async {
-            // The semaphore is never closed. If it were, only the limit would be missing.
+            // The semaphore is never closed. If it were, connections would be accepted without a
+            // limit.
             let slot = Arc::clone(&slots).acquire_owned().await.ok();
             let memory_permit = match &options.admission {
                 Some(admission) => admission.admit_connection().await,

@@ -105,7 +105,7 @@ impl TestServer {
     async fn connect(&self) -> TcpStream {
         match &self.listen {
             ListenAddress::Tcp(address) => TcpStream::connect(address).await.unwrap(),
-            ListenAddress::Unix(path) => panic!("{} is no TCP address", path.display()),
+            ListenAddress::Unix(path) => panic!("{} is not a TCP address", path.display()),
         }
     }
 
@@ -201,7 +201,11 @@ async fn partial_head_hits_header_timeout() {
     let mut stream = server.connect().await;
     send_get(&mut stream, "/").await;
     stream.write_all(b"GET / HT").await.unwrap();
-    assert_eq!(wait_for_close(&mut stream).await.0, 5, "the second head");
+    assert_eq!(
+        wait_for_close(&mut stream).await.0,
+        5,
+        "the header timeout also applies to the second request"
+    );
     assert_eq!(server.ended_count("header_timeout"), 4);
     assert_eq!(server.open_connections(), [0, 0]);
 }
@@ -280,7 +284,11 @@ async fn client_still_sending_oversized_body_receives_413() {
     let response = read_response(&mut stream).await;
     assert!(response.starts_with("HTTP/1.1 413"), "{response}");
     assert!(response.contains("connection: close"), "{response}");
-    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "closed, not reset");
+    assert_eq!(
+        stream.read(&mut [0]).await.unwrap(),
+        0,
+        "the connection must be closed without a reset"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -293,7 +301,10 @@ async fn endless_body_is_not_drained_forever() {
     let started = clock::timer_now();
     while stream.write_all(chunk.as_bytes()).await.is_ok() {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(started.elapsed().as_secs() < 60, "still read");
+        assert!(
+            started.elapsed().as_secs() < 60,
+            "the server is still draining the body"
+        );
     }
 }
 
@@ -311,7 +322,10 @@ async fn excess_connections_wait_for_free_slot() {
         .await
         .unwrap();
     let early = tokio::time::timeout(Duration::from_secs(30), read_response(&mut second)).await;
-    assert!(early.is_err(), "answered beside the first");
+    assert!(
+        early.is_err(),
+        "the second connection must wait for the first"
+    );
     assert_eq!(server.open_connections(), [1, 1]);
     drop(first);
     assert!(read_response(&mut second).await.ends_with("hello"));
@@ -329,11 +343,18 @@ async fn stop_refuses_connections_and_lets_request_finish() {
     server.entered.acquire().await.unwrap().forget();
     let address = server.listen.clone();
     let stop = tokio::spawn(server.running.stop(Duration::from_secs(9)));
-    assert_eq!(wait_for_close(&mut idle).await.0, 1, "after the linger");
+    assert_eq!(
+        wait_for_close(&mut idle).await.0,
+        1,
+        "idle connections are closed after the linger period"
+    );
     let ListenAddress::Tcp(address) = address else {
-        panic!("TCP")
+        panic!("expected a TCP address")
     };
-    assert!(TcpStream::connect(address).await.is_err(), "still accepts");
+    assert!(
+        TcpStream::connect(address).await.is_err(),
+        "the listener still accepts connections"
+    );
     assert!(!stop.is_finished());
     server.release.notify_waiters();
     assert!(read_response(&mut busy).await.ends_with("at last"));
@@ -346,7 +367,7 @@ async fn stop_serves_late_requests_on_open_connections() {
     let mut keep_alive = server.connect().await;
     send_get(&mut keep_alive, "/").await;
     let ListenAddress::Tcp(address) = server.listen.clone() else {
-        panic!("TCP")
+        panic!("expected a TCP address")
     };
     // The system has accepted this connection, but the server has not.
     let mut queued = TcpStream::connect(address).await.unwrap();
@@ -585,7 +606,7 @@ async fn replaced_certificate_applies_only_to_new_connections() {
         tls_connect(&server, &before.0, "before.example")
             .await
             .is_err(),
-        "the old certificate is gone"
+        "new connections must not get the old certificate"
     );
 }
 

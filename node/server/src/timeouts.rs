@@ -2,8 +2,9 @@
 //!
 //! hyper has a single timer for both the wait between requests and the request head, so it would
 //! close a proxy's idle connections as early as incomplete heads. Here an idle connection may wait
-//! for `idle`, a head must be complete within `head`, and a client that stops reading has `stall`.
-//! No read timer runs while a request is being handled, because the server limits that time itself.
+//! for `idle`, a head must be complete within `head`, and a client that stops reading is
+//! disconnected after `stall`. No read timer runs while a request is being handled, because the
+//! server limits that time itself.
 
 use std::io;
 use std::pin::Pin;

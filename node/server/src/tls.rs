@@ -48,8 +48,8 @@ impl std::fmt::Debug for TlsIdentity {
 ///
 /// # Errors
 ///
-/// A file cannot be read or contains nothing usable, the key does not belong to the certificate, or
-/// the certificate has expired or is not valid yet.
+/// Fails if a file cannot be read or contains nothing usable, the key does not belong to the
+/// certificate, or the certificate has expired or is not valid yet.
 pub fn load(certificate: &Path, key: &Path, now_ms: WallMs) -> Result<TlsIdentity, TlsError> {
     let path = certificate.display();
     let bad_certificate = |message: String| TlsError::Certificate(format!("{path}: {message}"));

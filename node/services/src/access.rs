@@ -46,7 +46,7 @@ pub enum AccessStrategy {
     Chain {
         /// Whether every member must grant access. Otherwise one is enough.
         require_all: bool,
-        /// Never empty.
+        /// The chained strategies. Never empty.
         members: Vec<AccessStrategy>,
         /// Where users are redirected when access is denied.
         unauthorized_redirect_url: Option<String>,

@@ -27,7 +27,8 @@ pub const BACKUP_FOLDER: &str = "definitions";
 const MISSING_LIST_FILE: &str = ".missing";
 
 /// Loads a folder as a running node sees it, including missing definitions that are still active.
-/// Also returns those, or the error from reading their list. Blocks, and writes nothing.
+/// Also returns the missing definitions, or the error from reading their list. Blocks, and writes
+/// nothing.
 ///
 /// # Errors
 /// See [`file::load`](super::file::load).

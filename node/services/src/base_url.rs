@@ -36,7 +36,7 @@ pub fn parse_literal(pattern: &str) -> Option<String> {
     while let Some(c) = chars.next() {
         match c {
             '\\' => text.push(chars.next().filter(|next| METACHARACTERS.contains(*next))?),
-            // Authors forget to escape dots, and mean a dot.
+            // Treat an unescaped dot as a literal, because authors often forget the backslash.
             '.' => text.push(c),
             c if METACHARACTERS.contains(c) => return None,
             c => text.push(c),

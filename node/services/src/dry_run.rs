@@ -72,7 +72,7 @@ pub struct DryRunUserResult {
     pub mfa: Option<MfaRequirement>,
     /// The `NameID` that an SP receives, if a node has computed it.
     pub name_id: Option<NameIdPreview>,
-    /// Why a SAML assertion is not encrypted although the service has a key.
+    /// A warning that the SAML assertion is not encrypted although the service has a key.
     pub warning: Option<String>,
 }
 

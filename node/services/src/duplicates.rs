@@ -90,7 +90,7 @@ impl ServiceIdentity {
     }
 }
 
-/// The result cannot collide with an entity id, which never contains a space.
+/// Formats a client id so that it cannot collide with an entity id, which never contains a space.
 fn client_identity(id: &str) -> String {
     format!("client {id}")
 }
@@ -259,12 +259,12 @@ mod tests {
         assert_eq!(
             check(&["1", "3"], std::slice::from_ref(&second)),
             none,
-            "instead of the first"
+            "replacing the first definition is not a conflict"
         );
         assert_eq!(
             check(&["1"], &[sp_identity("1", "https://a.edu/sp")]),
             none,
-            "the same again"
+            "saving a definition unchanged is not a conflict"
         );
         assert_eq!(
             check(&["1"], &[sp_identity("1", "https://b.edu/sp")]).len(),
@@ -279,13 +279,13 @@ mod tests {
         assert_eq!(
             errors.len(),
             3,
-            "one of each application is left: {errors:?}"
+            "all but one definition per SP are rejected: {errors:?}"
         );
         let (old, changed) = (same(&["4", "5"]), HashSet::from(["5".to_owned()]));
         assert_eq!(
             find_conflicts(&old, &changed, &old[1..]),
             none,
-            "they were twins before"
+            "existing duplicates are not reported"
         );
     }
 

@@ -139,8 +139,8 @@ pub struct FactorPolicy {
     pub force: bool,
     /// A trusted browser does not replace the second factor.
     pub ignore_trusted_browser: bool,
-    /// Requires MFA of every user who has enrolled a factor. Not set by definitions, but for
-    /// Castor's own pages and for SPs that prefer MFA.
+    /// Requires MFA of every user who has enrolled a factor. Definitions cannot set this. It is
+    /// used for Castor's own pages and for SPs that prefer MFA.
     pub require_if_enrolled: bool,
     /// The factors that the service's request asks for. Not set by definitions.
     pub requested: Vec<Factor>,
@@ -241,8 +241,8 @@ impl FactorPolicy {
     }
 }
 
-/// Returns the factors that satisfy both requirements. If there are none, the first wins, so that a
-/// request cannot weaken a definition.
+/// Returns the factors that satisfy both requirements. An empty list is no requirement. If the
+/// lists are disjoint, the first wins, so that a request cannot weaken a definition.
 fn intersect_or_first(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
     if first.is_empty() {
         return second.to_vec();
@@ -489,7 +489,7 @@ mod tests {
         assert!(!is_satisfied(&trusted, &[Factor::Totp], &strict));
         assert!(
             !is_satisfied(&exempt, &[Factor::SecurityKey], &policy),
-            "only the general rule lets people off"
+            "an earlier MFA bypass does not satisfy a required factor"
         );
         let mut with_bypass_code = user_with(&[]);
         with_bypass_code.login.set_factor(

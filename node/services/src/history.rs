@@ -68,7 +68,7 @@ impl FolderHistory {
         }
     }
 
-    /// Adds the definitions that stay active without a file to `loaded`.
+    /// Extends `loaded` with the definitions that stay active although their files are gone.
     pub(super) fn retain_missing(&mut self, folder: &Path, loaded: &mut DefinitionsByPath) {
         let folder_id = std::fs::metadata(folder).ok();
         let folder_id = folder_id.map(|folder_id| (folder_id.dev(), folder_id.ino()));

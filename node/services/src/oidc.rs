@@ -348,8 +348,8 @@ impl RegisteredService {
     }
 }
 
-/// Returns `None` if the account id is unknown. Falling back to the name would select a different
-/// account at the client.
+/// Derives the `sub` claim from the account id. Returns `None` if the id is unknown, because
+/// falling back to the name would select a different account at the client.
 fn stable_subject(user: &User) -> Option<String> {
     const DIGITS: usize = 32;
     let hash = |text: &str| {
@@ -465,7 +465,7 @@ mod tests {
     #[test]
     fn stable_subject_depends_on_account_id_not_name() {
         let first = subject("kim", Some("file:1")).unwrap();
-        // Clients have stored it, so it must never change.
+        // Clients store the subject, so this value must never change.
         assert_eq!(first, "98ca502505246cd9f24ff3d21b2a7286");
         assert_eq!(subject("kim2", Some("file:1")).unwrap(), first);
         assert_ne!(subject("kim", Some("file:2")).unwrap(), first);

@@ -458,7 +458,7 @@ impl ServiceRegistry {
     }
 
     /// Finds the definition for a SAML 2 SP. It may be disabled, expired or rejected, so check
-    /// [`RegisteredService::access`].
+    /// [`RegisteredService::check_access`].
     ///
     /// `excluded` lists the definitions whose metadata lacks the entity. As in Apereo CAS, the next
     /// match then applies, so several federations can each have a catch-all definition.
@@ -478,8 +478,8 @@ impl ServiceRegistry {
     }
 
     /// Finds the definition for an OIDC or OAuth 2 client. It may be disabled, expired or rejected,
-    /// so check [`RegisteredService::allows_request`] or [`RegisteredService::access`], as well as
-    /// [`RegisteredService::allows_redirect_uri`].
+    /// so check [`RegisteredService::allows_request`] or [`RegisteredService::check_access`], as
+    /// well as [`RegisteredService::allows_redirect_uri`].
     pub fn client(&self, client_id: &str) -> Option<Arc<RegisteredService>> {
         self.current.load().client(client_id).cloned()
     }

@@ -1,7 +1,9 @@
-//! Conditions on attributes. An attribute is present, absent or unknown, so a condition has three results.
+//! Conditions on attributes. An attribute is present, absent or unknown, so a condition has three
+//! results.
 //!
-//! Every rule that reads attributes evaluates a [`AttributeCondition`]: access rules, MFA triggers, SSO participation, roles.
-//! Attributes that do not fit into a session are evaluated once at login, and only the results are stored.
+//! Every rule that reads attributes evaluates an [`AttributeCondition`]: access rules, MFA
+//! triggers, SSO participation, roles. Attributes that do not fit into a session are evaluated once
+//! at login, and only the results are stored.
 
 use std::collections::BTreeSet;
 use std::ops::Not;

@@ -184,7 +184,7 @@ fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
             || c.is_control()
     };
     let (path, _) = after.split_at(path_end(after));
-    // For these two schemes, browsers skip additional slashes and read the next word as the host.
+    // For http and https, browsers skip additional slashes and read the next word as the host.
     let needs_host = ["http", "https"]
         .iter()
         .any(|s| scheme.eq_ignore_ascii_case(s));
@@ -192,7 +192,7 @@ fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     if is_ambiguous || path.contains('\\') || (needs_host && authority.is_empty()) {
         return Err(ServiceUrlError::Authority);
     }
-    // For these two schemes, every browser resolves dot segments.
+    // For http and https, every browser resolves dot segments.
     if needs_host && has_dot_segment(path) {
         return Err(ServiceUrlError::DotSegment);
     }

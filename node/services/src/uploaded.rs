@@ -376,6 +376,10 @@ mod tests {
             find_shadowing(&snapshot, &service(8, true)).map(|other| other.id)
         };
         assert_eq!(shadowed_by(service(7, true)), Some(7));
-        assert_eq!(shadowed_by(service(7, false)), None, "it may not have it");
+        assert_eq!(
+            shadowed_by(service(7, false)),
+            None,
+            "the federation's metadata may not contain the SP"
+        );
     }
 }

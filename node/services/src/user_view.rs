@@ -1,4 +1,5 @@
-//! A user as one service sees them. The protocols get this view, and never the attributes of a session.
+//! One service's view of a user. Protocol handlers get this view instead of the session's
+//! attributes.
 
 use castor_oidc::claims::ClaimMapping;
 use castor_user::{LoginMethod, User, UserKey, UserName};

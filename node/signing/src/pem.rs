@@ -65,7 +65,7 @@ impl PemBundle {
     /// Reads PEM, or bare base64. Any other text has no blocks.
     ///
     /// # Errors
-    /// A block is damaged, or in a format that has to be converted.
+    /// Fails if a block is malformed, or in a format that has to be converted.
     pub fn parse(text: &str) -> Result<Self, PemError> {
         let lines = text
             .lines()

@@ -150,7 +150,7 @@ impl PrivateKey {
     ///
     /// # Errors
     ///
-    /// Only if the cryptographic library fails.
+    /// Fails only if the cryptographic library does.
     pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Unspecified> {
         let rng = SystemRandom::new();
         match &self.pair {
@@ -163,7 +163,7 @@ impl PrivateKey {
         }
     }
 
-    /// Decrypts a short secret with RSA-OAEP. `None` for every failure, and for an EC key.
+    /// Decrypts a short secret with RSA-OAEP. Returns `None` on any failure, and for an EC key.
     #[must_use]
     pub fn decrypt(
         &self,
@@ -195,7 +195,7 @@ impl PrivateKey {
     ///
     /// # Errors
     ///
-    /// Only if the cryptographic library fails.
+    /// Fails only if the cryptographic library does.
     pub fn to_pem(&self) -> Result<Zeroizing<String>, Unspecified> {
         let base64 = match &self.pair {
             SigningKeyPair::Rsa(pair) => {

@@ -1,9 +1,9 @@
 //! Ends the sessions of users who were disabled in, or removed from, their directory or database.
 //!
 //! Each node checks its share of the logged-in users within `absent_after`. A missing user stays
-//! logged in if the source is down, returns no users or lacks many at once, because that indicates
-//! a fault in the source. Checks pause after a directory has rejected the service account, because
-//! retries could lock it.
+//! logged in if the source is down, returns no users or loses many users at once, because that
+//! indicates a fault in the source. Checks pause after a directory has rejected the service
+//! account, because retries could lock it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -92,8 +92,8 @@ impl AccountSource<'_> {
         }
     }
 
-    /// Returns whether the source has any user. A database's query cannot determine that, so this
-    /// is false, and reloading a table logs no one out.
+    /// Returns whether the source has any user. Always false for a database, whose query cannot
+    /// determine this. A table that is empty during a reload therefore ends no sessions.
     async fn has_users(self) -> bool {
         let Self::Directory(handler) = self else {
             return false;
@@ -204,7 +204,7 @@ async fn poll_directory(
 ) {
     // The two scans also take time, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
-    // Accounts cannot be checked if only their users can read them.
+    // Accounts cannot be checked if the directory lets users read only their own entries.
     while directory.directory().can_search() {
         sleep(pause).await;
         if directory.may_poll() {

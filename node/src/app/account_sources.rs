@@ -151,8 +151,8 @@ impl AccountSources {
     /// ones.
     ///
     /// # Errors
-    /// If one cannot be opened, nothing changes. If an attribute file is invalid, only that file
-    /// keeps its old content.
+    /// Fails without changing anything if a directory or source cannot be opened. If an attribute
+    /// file is invalid, only that file keeps its old content.
     pub(super) fn reload(&self, authn: &AuthnConfig) -> Result<(), SourceReloadError> {
         let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
         let directories = authn.ldap.0.iter().map(|settings| {

@@ -79,7 +79,7 @@ async fn watch_removed_users(
         let task = tokio::task::spawn_blocking(move || {
             users.forget_deprovisioned(&users.deprovisioned_users())
         });
-        // An error is a panic, which has been logged.
+        // The task fails only if it panics, and the panic is already logged.
         let _ = task.await;
     }
 }
@@ -129,7 +129,8 @@ fn find_old_owners(
     stale
 }
 
-/// If the file has no ids, a removed user's passkey would unlock the next account with that name.
+/// Disables the passkeys of removed users. If the file has no ids, such a passkey would otherwise
+/// unlock the next account with that name.
 async fn remove_passkeys(factors: Option<&MfaManager>, users: &FileAuthenticator) {
     let Some(factors) = factors else {
         return;

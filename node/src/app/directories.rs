@@ -189,7 +189,7 @@ pub(super) mod tests {
         let slot = SourceProblems::new(&degraded).new_slot();
         let waiting = slot.wait_until_usable(&directory);
         tokio::select! {
-            () = waiting => panic!("it does not answer"),
+            () = waiting => panic!("the probe must fail while the base is wrong"),
             () = async { while gauge.get() == 0 { sleep(Duration::from_millis(5)).await } } => {}
         }
         for part in ["authn.ldap", "code 32", "check that base is an entry"] {
@@ -213,7 +213,7 @@ pub(super) mod tests {
         slot.set(Some("many are missing".to_owned()));
         assert_eq!(gauge.get(), 1);
         drop(slot);
-        assert_eq!(gauge.get(), 0, "a reload has removed the directory");
+        assert_eq!(gauge.get(), 0, "dropping the slot clears its problem");
     }
 
     #[tokio::test]
@@ -259,6 +259,9 @@ pub(super) mod tests {
                 .to_string()
                 .contains("code 49")
         );
-        assert!(!directory.may_poll(), "the account could stay locked");
+        assert!(
+            !directory.may_poll(),
+            "retries could keep the service account locked"
+        );
     }
 }

@@ -81,12 +81,14 @@ fn to_definition(version: &DocumentVersion) -> Option<StoredDefinition> {
     })
 }
 
-/// Finds the edits that revoke the tokens of a service. An edit does not if a file with the same id takes precedence.
+/// Finds the edits that revoke the tokens of a service. An edit revokes nothing if a file with the
+/// same id takes precedence.
 fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> ServiceTransitions {
     let classify = |edit: &ServiceEdit| Some((edit.previous.id().clone(), classify_edit(edit)?));
     let mut transitions: ServiceTransitions = edits.iter().filter_map(classify).collect();
     if !transitions.is_empty() {
-        // A definition may just have been moved into a file. The watcher of the folder reports the errors.
+        // A definition may just have been moved into a file. Ignore reload errors, which the folder
+        // watcher reports.
         let _ = services.reload();
         let files = services.files();
         transitions.retain(|id, _| !id.key.parse().is_ok_and(|id| files.contains_key(&id)));
@@ -105,7 +107,8 @@ fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<Serv
     match (before, ServiceState::parse(next.as_ref())) {
         (WithCredentials, Inactive) => Some(ServiceTransition::Disable),
         (Inactive, WithCredentials) => Some(ServiceTransition::Reenable),
-        // It had credentials, and a later edit may allow them again.
+        // A service that was revoked before still needs the revocation, because a later edit may
+        // allow credentials again.
         (Inactive, WithoutCredentials) => previous
             .revokes_until()
             .map(|_| ServiceTransition::Reenable),

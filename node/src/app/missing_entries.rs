@@ -163,7 +163,8 @@ impl MissingEntryMonitor {
     }
 }
 
-/// Lists a node's missing entries, after confirming some.
+/// A peer query that confirms the given removals, and then lists the entries that are still
+/// missing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct MissingEntriesQuery {
     /// The digests of the removals that the operator has confirmed.

@@ -62,7 +62,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 /// The connection limit of each monitoring and administration listener.
 const MAX_OPS_CONNECTIONS: usize = 64;
 
-/// Long, because ending many sessions waits for every node. The CLI uses the same timeout.
+/// This timeout is long, because ending many sessions waits for every node. The CLI uses the same
+/// timeout.
 const ADMIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a node stopped or did not start.

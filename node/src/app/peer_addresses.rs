@@ -52,7 +52,7 @@ pub(super) async fn persist(path: PathBuf, network: Arc<NetworkHandle>) {
         if !addresses.is_empty() && addresses != stored {
             stored.clone_from(&addresses);
             let path = path.clone();
-            // An error is a panic, which has been logged.
+            // The task fails only if it panics, and the panic is already logged.
             let _ = tokio::task::spawn_blocking(move || write(&path, &addresses)).await;
         }
     }

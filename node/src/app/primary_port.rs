@@ -40,7 +40,7 @@ impl PrimaryTask {
     /// Closes the port permanently. Requests in progress have `grace` to finish.
     pub(super) async fn stop(self, grace: Duration) {
         if self.stop.send(grace).is_ok() {
-            // An error is a panic, which has been logged.
+            // The task fails only if it panics, and the panic is already logged.
             let _ = self.task.await;
         }
     }

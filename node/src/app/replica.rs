@@ -20,8 +20,8 @@ use castor_config::Config;
 use castor_config::types::{HostPort, SnapshotMode};
 use castor_preflight::NodeInputs;
 
-/// The node resolves its own name once a second, because on a container platform it may appear only
-/// after startup.
+/// The node retries resolving its own name once a second, because on a container platform the DNS
+/// record may appear only after startup.
 const MAX_RESOLVE_ATTEMPTS: usize = 10;
 /// Limits the lookup of the seeds, which is used to choose the local address.
 const SEED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +49,8 @@ impl RunningReplica {
     ) -> Result<Self, AppError> {
         let advertise = advertised_address(&inputs.loaded.config).await?;
         let (mut net, mut parts) = plan(inputs, advertise, registry)?;
-        // A node without seeds is meant to be alone, such as a copy for tests.
+        // A node without seeds, such as a test copy, must run alone and not contact its former
+        // peers.
         if !net.seeds.is_empty() {
             net.last_addresses = peer_addresses::read(&peer_addresses::path(&inputs.loaded.config));
         }

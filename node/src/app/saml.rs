@@ -69,7 +69,7 @@ impl IdpRefresher {
             hasher.update(key.as_bytes());
         }
         let digest = hasher.finalize();
-        // Parsing an RSA key costs as much as twenty tickets.
+        // Parsing an RSA key costs as much CPU time as twenty tickets, so skip unchanged keys.
         if *loaded != Some(digest) {
             self.oidc.set_keys(&oidc);
             self.saml.set_keys(&saml);

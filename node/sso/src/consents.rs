@@ -1,9 +1,9 @@
 //! Stores consent to attribute release, and acknowledged release notices, for all protocols.
 //!
 //! Each user has one sealed document. A consent applies on every node and survives restarts, until
-//! the service requests more. A user who takes over another user's name does not inherit their
-//! consents. A consent can be lost in a concurrent write or a partition; the user is then prompted
-//! again.
+//! the service requests additional scopes or attributes. A user who takes over another user's name
+//! does not inherit their consents. A consent can be lost in a concurrent write or a partition; the
+//! user is then prompted again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,17 +26,17 @@ use castor_util::boxed;
 pub(crate) const CONSENT_FEATURE: &str = "consent";
 /// The feature that a node advertises if it shows attribute release notices for SAML SPs.
 pub const NOTICE_FEATURE: &str = "attribute-notice";
-/// Prefixed to the service of a notice, so that no release, including older ones, mistakes a notice
-/// for a consent.
+/// Prefixed to the service of a notice, so that even an older version of Castor never mistakes a
+/// notice for a consent.
 const NOTICE_PREFIX: &str = "notice:";
 
-/// Applies before compression. Enough for about a hundred services.
+/// The size limit of a record before compression, which is enough for about a hundred services.
 const MAX_RECORD_BYTES: usize = 16 << 10;
 /// The best compression, which is still fast on such small input.
 const COMPRESSION_LEVEL: u8 = 9;
 /// Limits the retries after conflicting writes.
 const MAX_WRITE_ATTEMPTS: usize = 5;
-/// Per user. The oldest revocations are dropped.
+/// The number of revocations kept per user. The oldest are dropped first.
 const MAX_REVOCATIONS: usize = 32;
 
 /// Recorded as the author of every change, so that the user name appears only in the sealed
@@ -231,7 +231,7 @@ fn document_id(user: &UserName) -> DocumentId {
     derive_document_id("castor 2026 consent v1", user.key().as_bytes())
 }
 
-/// Returns the id to use if a user whose name differs only in case has taken the usual one.
+/// Returns the id to use if a user whose name differs only in case has taken the default id.
 fn exact_document_id(user: &UserName) -> DocumentId {
     derive_document_id(
         "castor 2026 consent by exact name v1",
@@ -330,8 +330,8 @@ impl ConsentStore {
         )
     }
 
-    /// Returns whether a stored consent covers the request. `identify` queries the directory, and
-    /// is awaited only if needed.
+    /// Returns whether a stored consent covers the request. `account_lookup` queries the directory,
+    /// and is awaited only if needed.
     pub async fn covers(
         &self,
         user: &User,

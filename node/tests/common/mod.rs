@@ -121,7 +121,7 @@ pub(crate) fn start_node(
     (assembly, network.me, inject)
 }
 
-/// Builds a node around a running replica. The third argument is `None` on the simulated network.
+/// Builds a node around a running replica. `network` is `None` on the simulated network.
 pub(crate) fn assemble_node(
     preflight: &NodeInputs,
     handle: ReplicationHandle,

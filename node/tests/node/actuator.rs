@@ -103,7 +103,7 @@ fn log_level_override_lasts_until_setting_changes() {
     assert_eq!(call(&path, r#"{"configuredLevel":null}"#).0, 204);
     assert_eq!(level("castor_sso::sign_in"), "WARN");
     let audit_log = dir.read("cas1/audit.log");
-    node.wait_until("recorded", || {
+    node.wait_until("the change is audited", || {
         dir.read("cas1/audit.log")
             .contains("castor_sso::sign_in as configured")
     });

@@ -192,7 +192,7 @@ fn foreign_backup_restores_secrets_only_on_request() {
     assert!(users().contains("casuser"), "{}", users());
     let (before, other): (Vec<_>, Vec<_>) =
         keys().into_iter().partition(|key| own_keys.contains(key));
-    assert_eq!(before, own_keys, "it goes on signing");
+    assert_eq!(before, own_keys, "the signing keys are unchanged");
     assert!(other.len() == 1 && other[0].1 == "published", "{other:?}");
 
     // If there is no active key, as after the loss of all nodes, the restored key becomes active.
@@ -256,7 +256,7 @@ fn import_needs_confirmation_to_replace_definition() {
     assert!(repeated.stdout.contains("1 unchanged"), "{repeated:?}");
     assert!(
         !repeated.stderr.contains("away"),
-        "no node uses it: {repeated:?}"
+        "no node reads this folder: {repeated:?}"
     );
     // The same definition with different formatting.
     let text = definition(7001, "Wiki", "wiki").to_string();
@@ -490,7 +490,8 @@ fn setup_never_reenables_disabled_service() {
         let login = format!("/cas/login?service={WIKI}");
         crate::support::get(&cli.node.http, &login).0
     };
-    cli.node.wait_until("closed", || page() == 403);
+    cli.node
+        .wait_until("the service is disabled", || page() == 403);
 
     // A file that was removed from the folder is not generated again.
     std::fs::remove_file(&file).unwrap();
@@ -521,7 +522,8 @@ fn file_shadowing_stored_definition_is_reported() {
     cli.dir
         .write("services/Everything-1.json", &shadowing.to_string());
     let message = "cas1 uses files instead of 1 stored definition";
-    cli.node.wait_until("told", || status().contains(message));
+    cli.node
+        .wait_until("the status reports the file", || status().contains(message));
     let doctor = cli.run(&["doctor"]).stdout;
     assert!(doctor.contains("7001 (Everything-1.json)"), "{doctor}");
 }

@@ -32,7 +32,7 @@ fn join(dir: &ClusterDir, name: &str, seed: &NodeProcess) -> NodeProcess {
 /// slow.
 fn send(node: &NodeProcess, request: &str) -> String {
     let response = RefCell::new(String::new());
-    node.wait_until("able to decide", || {
+    node.wait_until("a response other than 503", || {
         response.replace(exchange(&node.http, request));
         !response.borrow().starts_with("HTTP/1.1 503")
     });
@@ -60,10 +60,11 @@ fn request_ticket(node: &NodeProcess, cookies: &str) -> String {
     ticket.to_owned()
 }
 
-/// If its peers are late, the issuer stores a ticket alone (rule 3). Such a ticket cannot survive the issuer.
+/// If its peers are late, the issuer stores a ticket alone (rule 3 in
+/// `docs/internals/replication.md`). Such a ticket cannot survive the issuer.
 fn request_replicated_ticket(node: &NodeProcess, cookies: &str) -> String {
     let ticket = RefCell::new(String::new());
-    node.wait_until("issuing tickets with a view of three", || {
+    node.wait_until("a ticket with a view of three nodes", || {
         ticket.replace(request_ticket(node, cookies));
         TicketId::parse(&ticket.borrow()).unwrap().tags().len() == 3
     });
@@ -90,7 +91,7 @@ fn session_and_pending_ticket_survive_node_kill() {
     first.wait_ready();
     let (second, third) = (join(&dir, "cas2", &first), join(&dir, "cas3", &first));
     for node in [&first, &second, &third] {
-        node.wait_until("a member of a healthy cluster of three", || {
+        node.wait_until("the cluster of three is healthy", || {
             let status = castor(&["status", "--socket", node.socket()]);
             let names = ["cas1", "cas2", "cas3"];
             status.code == 0 && names.iter().all(|name| status.stdout.contains(name))
@@ -107,7 +108,7 @@ fn session_and_pending_ticket_survive_node_kill() {
     assert_eq!(validate(&second, &ticket), "yes\ncasuser");
 
     // The link to a killed node stays open for a few seconds after the failure is detected.
-    second.wait_until("aware of the failure", || {
+    second.wait_until("the failure is detected", || {
         castor(&["status", "--socket", second.socket()]).code == 3
     });
     let set = ["settings", "set", "tickets.st.life", "4m"];

@@ -76,7 +76,7 @@ impl FederationMember {
             &sample("idp.crt"),
         ]);
         let has_key = || get(&member.node.http, "/cas/idp/metadata").0 == 200;
-        member.node.wait_until("signing", has_key);
+        member.node.wait_until("the signing key is loaded", has_key);
         member
     }
 

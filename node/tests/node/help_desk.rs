@@ -11,7 +11,10 @@ fn help_desk_socket_allows_only_help_desk_commands() {
     let socket_setting = format!("ops.help_desk_socket={socket}");
     let mut without_group = dir.node("cas1").set(&socket_setting).start();
     without_group.wait_ready();
-    assert!(!dir.path("cas1/help-desk.sock").exists(), "nobody asked");
+    assert!(
+        !dir.path("cas1/help-desk.sock").exists(),
+        "the socket is not configured"
+    );
     without_group.signal("TERM");
     assert_eq!(without_group.exit_code(), 0);
 

@@ -24,14 +24,14 @@ fn disabling_user_takes_effect_despite_invalid_entry() {
     let second = dir.node("cas2").set(&seed).set(&users).start();
     second.wait_ready();
     log_in(&second);
-    first.wait_until("filled", || session_count(&first) == 1);
+    first.wait_until("the session is replicated", || session_count(&first) == 1);
 
     dir.write(
         "users.toml",
         &format!("{INVALID_ENTRY}{original}disabled = true\n"),
     );
     for node in [&first, &second] {
-        node.wait_until("without sessions", || session_count(node) == 0);
+        node.wait_until("the session has ended", || session_count(node) == 0);
     }
     assert_eq!(try_login(&first).0, 401);
     assert!(
@@ -41,7 +41,7 @@ fn disabling_user_takes_effect_despite_invalid_entry() {
     );
 
     dir.write("users.toml", &original);
-    first.wait_until("let in again", || try_login(&first).0 == 200);
+    first.wait_until("the user can log in again", || try_login(&first).0 == 200);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn node_starts_degraded_with_valid_entries() {
     assert!(metric(1));
     dir.write("users.toml", &original);
     std::fs::remove_file(dir.path("services/app-1.json")).unwrap();
-    node.wait_until("mended", || metric(0));
+    node.wait_until("no longer degraded", || metric(0));
 }
 
 #[test]

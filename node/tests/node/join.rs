@@ -1,4 +1,5 @@
-//! `castor token` and `castor join` with real processes: joining, leaving, bans, and the settings of containers.
+//! Tests `castor token` and `castor join` with real processes: joining, leaving, bans, and the
+//! settings of containers.
 
 use super::support::{
     ClusterDir, CommandOutput, NodeProcess, castor, castor_with_input, get, log_in,
@@ -283,7 +284,7 @@ fn single_node_keeps_keys_and_bans_across_token_renewal() {
             node.wait_ready();
             assert!(
                 round == 3 || run_json(&node, "keys list")["keys"][0]["id"] == rotated,
-                "its peers may lack the new key"
+                "the current key must not change before the last round"
             );
             assert!(
                 run(&node, "keys list").stdout.contains(&rotated)
@@ -517,7 +518,9 @@ fn nodes_stopped_together_hand_over_to_first_restarted_node() {
     let first = start("cas1", "cas1,cas2,cas3", None);
     let mut others = ["cas2", "cas3"].map(|name| start(name, "cas1,cas2,cas3", Some(&first)));
     for node in others.iter().chain([&first]) {
-        node.wait_until("it has the list", || run(node, "voters list").code == 0);
+        node.wait_until("the node has the voter list", || {
+            run(node, "voters list").code == 0
+        });
     }
     log_in(&first);
 

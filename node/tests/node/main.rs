@@ -41,7 +41,10 @@ fn single_node_starts_serves_and_exits_with_zero() {
     assert_eq!(status["node"], "cas1");
     node.signal("TERM");
     assert_eq!(node.exit_code(), 0);
-    assert!(!dir.path("cas1/admin.sock").exists(), "the socket is gone");
+    assert!(
+        !dir.path("cas1/admin.sock").exists(),
+        "the socket is removed on exit"
+    );
 }
 
 #[test]
@@ -56,7 +59,10 @@ fn metrics_are_exposed_and_documented() {
         .filter_map(|line| line.strip_prefix("# HELP ")?.split(' ').next())
         .filter(|name| !name.starts_with("process_"))
     {
-        assert!(page.contains(&format!("`{name}")), "{name} has no row");
+        assert!(
+            page.contains(&format!("`{name}")),
+            "{name} is not documented in metrics.md"
+        );
     }
     for name in [
         "castor_build_info",
@@ -79,7 +85,7 @@ fn metrics_are_exposed_and_documented() {
         "castor_config_reload_success",
         "process_resident_memory_bytes",
     ] {
-        assert!(text.contains(&format!("\n{name}")), "{name} is not there");
+        assert!(text.contains(&format!("\n{name}")), "{name} is not exposed");
     }
 }
 
@@ -100,7 +106,7 @@ fn node_drains_and_resumes_via_socket() {
     assert!(keys.stdout.contains("\"current\""), "{}", keys.stdout);
     assert_eq!(castor(&["sessions", "list", "--socket", socket]).code, 0);
     let end = castor(&["sessions", "end", "--socket", socket]);
-    assert_eq!(end.code, 2, "a search must be given: {}", end.stderr);
+    assert_eq!(end.code, 2, "a filter is required: {}", end.stderr);
     let audit_log = dir.read("cas1/audit.log");
     for action in ["NODE_DRAINED", "NODE_RESUMED", "SESSIONS_LISTED"] {
         assert!(audit_log.contains(action), "{action} is not in {audit_log}");
@@ -166,7 +172,7 @@ fn invalid_reload_keeps_previous_configuration() {
         "cas1/castor.toml",
         &format!("{original}\n[log]\nlevel = 1\n"),
     );
-    node.wait_until("refused", || !reload_success(&node));
+    node.wait_until("the reload has failed", || !reload_success(&node));
     assert!(
         node.log().contains("castor.toml:") && node.log().contains("log.level: expected a level"),
         "{}",
@@ -176,9 +182,9 @@ fn invalid_reload_keeps_previous_configuration() {
         "cas1/castor.toml",
         &format!("{original}\n[log]\nlevel = \"debug\"\n"),
     );
-    node.wait_until("taken", || reload_success(&node));
+    node.wait_until("the reload has succeeded", || reload_success(&node));
     dir.write("users.toml", "[[user]]\nname = 1\n");
-    node.wait_until("refused", || !reload_success(&node));
+    node.wait_until("the reload has failed", || !reload_success(&node));
     assert_eq!(get(&node.http, "/cas/login").0, 200);
 }
 
@@ -190,9 +196,9 @@ fn sighup_reopens_rotated_audit_log() {
     let (file, old) = (dir.path("cas1/audit.log"), dir.path("cas1/audit.log.1"));
     std::fs::rename(&file, &old).unwrap();
     node.signal("HUP");
-    node.wait_until("opened", || file.exists());
+    node.wait_until("the audit log is reopened", || file.exists());
     castor(&["sessions", "list", "--socket", node.socket()]);
-    node.wait_until("recorded", || {
+    node.wait_until("the event is audited", || {
         dir.read("cas1/audit.log").contains("SESSIONS_LISTED")
     });
 }
@@ -237,7 +243,9 @@ fn in_flight_request_completes_before_shutdown() {
     node.wait_until("drained", || node.log().contains("\"drained\""));
     // On a busy machine, a login may wait this long for its password check.
     let drained = castor_util::clock::monotonic();
-    node.wait_until("some seconds later", || drained.elapsed().as_secs() >= 5);
+    node.wait_until("five seconds have passed", || {
+        drained.elapsed().as_secs() >= 5
+    });
     slow.write_all(b"1234567").unwrap();
     let mut response = String::new();
     slow.read_to_string(&mut response).unwrap();
@@ -367,7 +375,11 @@ fn duplicate_node_name_is_refused_with_peer_address() {
         "{}",
         duplicate.log()
     );
-    assert_eq!(get(&first.ops, "/ready").0, 200, "the first goes on");
+    assert_eq!(
+        get(&first.ops, "/ready").0,
+        200,
+        "the first node stays ready"
+    );
 }
 
 #[test]

@@ -249,7 +249,7 @@ impl NodeProcess {
             let exit_status = self.child.borrow_mut().try_wait().unwrap();
             assert!(
                 exit_status.is_none() && started.elapsed() < TIMEOUT,
-                "not {description}: {exit_status:?}\n{}",
+                "timed out or exited while waiting for: {description}: {exit_status:?}\n{}",
                 self.log()
             );
             std::thread::park_timeout(POLL_INTERVAL);
@@ -272,7 +272,11 @@ impl NodeProcess {
             if let Some(status) = self.child.get_mut().try_wait().unwrap() {
                 return status.code().unwrap_or(-1);
             }
-            assert!(started.elapsed() < TIMEOUT, "goes on:\n{}", self.log());
+            assert!(
+                started.elapsed() < TIMEOUT,
+                "still running:\n{}",
+                self.log()
+            );
             std::thread::park_timeout(POLL_INTERVAL);
         }
     }

@@ -67,8 +67,10 @@ fn truncated_users_file_ends_no_session_until_confirmed() {
     assert_eq!(session_count(&first), 1);
     let confirmed = confirm(&["--yes"]);
     assert!(confirmed.stdout.contains("cas1, cas2"), "{confirmed:?}");
-    second.wait_until("signed out", || session_count(&second) == 0);
-    first.wait_until("well", || !status(&first).contains("degraded"));
+    second.wait_until("logged out", || session_count(&second) == 0);
+    first.wait_until("no longer degraded", || {
+        !status(&first).contains("degraded")
+    });
     assert!(confirm(&[]).stdout.contains("nothing is missing"));
     let audit = dir.read("cas1/audit.log");
     assert!(audit.contains("confirmed as removed: 7 people"), "{audit}");
@@ -96,17 +98,17 @@ fn empty_services_folder_removes_no_service() {
     };
     assert!((1..=3).all(is_registered));
     std::fs::remove_file(dir.path(&path(1))).unwrap();
-    node.wait_until("closed", || !is_registered(1));
+    node.wait_until("the service is removed", || !is_registered(1));
 
     std::fs::rename(dir.path("services"), dir.path("away")).unwrap();
     std::fs::create_dir(dir.path("services")).unwrap();
-    node.wait_until("told", || {
+    node.wait_until("the missing definitions are reported", || {
         status(&node).contains("2 of 2 definitions are missing")
     });
     assert!(is_registered(2) && is_registered(3));
     // The replacement folder is watched too.
     write_definitions();
-    node.wait_until("back", || {
+    node.wait_until("the definitions are restored", || {
         is_registered(1) && !status(&node).contains("degraded")
     });
 }

@@ -153,6 +153,6 @@ fn test_login_at_one_node_is_shown_at_another() {
     assert_eq!(
         list().matches("kerberos").count(),
         1,
-        "trials begin no session"
+        "test logins create no session"
     );
 }

@@ -48,7 +48,7 @@ fn all_between<'a>(text: &'a str, before: &str, after: &str) -> Vec<&'a str> {
     let matches: Vec<&str> = pieces
         .filter_map(|piece| Some(piece.split_once(after)?.0))
         .collect();
-    assert!(!matches.is_empty(), "nothing stands after {before}");
+    assert!(!matches.is_empty(), "no text follows {before}");
     matches
 }
 
@@ -80,7 +80,7 @@ fn assert_same_set(label: &str, implemented: &BTreeSet<String>, documented: &BTr
     let unknown: Vec<_> = documented.difference(implemented).collect();
     assert!(
         undocumented.is_empty() && unknown.is_empty(),
-        "{label}: not on the page: {undocumented:?}; not in the program: {unknown:?}"
+        "{label}: undocumented: {undocumented:?}; not implemented: {unknown:?}"
     );
 }
 
@@ -205,9 +205,9 @@ fn every_setting_in_the_manual_exists() {
                     .any(|extension| name.ends_with(extension) && !settings.contains(name));
             if is_setting {
                 count += 1;
-                assert!(exists(name), "{}: there is no key {name}", path.display());
+                assert!(exists(name), "{}: unknown setting {name}", path.display());
             }
         }
     }
-    assert!(count > 100, "only {count} keys found in the pages");
+    assert!(count > 100, "only {count} settings found in the manual");
 }

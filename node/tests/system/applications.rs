@@ -34,7 +34,7 @@ fn wait_for_text(browser: &Chromium, text: &str) {
 
 /// Waits until opening `service` leads to the login page.
 fn wait_for_login_form(browser: &Chromium, service: &str) {
-    wait::until("the application has ended its session", TIMEOUT, || {
+    wait::until("the service has ended its session", TIMEOUT, || {
         browser.navigate(service);
         let is_login_form = || browser.source().contains("name=\"password\"").then_some(());
         wait::poll(Duration::from_secs(1), is_login_form)
@@ -88,7 +88,7 @@ fn check_oidc_client_registration(demo: &DemoCluster) {
         } else {
             output.stderr
         };
-        String::from_utf8(stream).expect("text")
+        String::from_utf8(stream).expect("valid UTF-8")
     };
     let refused = run(&["oidc", "add", "http://git.example.org/cb"], 2);
     assert!(refused.contains("use https"), "{refused}");
@@ -112,10 +112,10 @@ fn check_oidc_client_registration(demo: &DemoCluster) {
     );
     let unknown = run(&["oidc", "show", "nobody"], 1);
     assert!(unknown.contains(&client), "{unknown}");
-    let redirect_uri = added["redirect_uris"][0].as_str().expect("an address");
+    let redirect_uri = added["redirect_uris"][0].as_str().expect("a redirect URI");
     let query =
         format!("client_id={client}&redirect_uri={redirect_uri}&response_type=code&scope=openid");
-    wait::until("all nodes know it", TIMEOUT, || {
+    wait::until("all nodes have the client", TIMEOUT, || {
         let has_client = |node: &crate::support::demo::DemoNodeInfo| {
             let url = format!("{}/oidc/oidcAuthorize?{query}", node.url);
             demo.client()
@@ -165,7 +165,7 @@ fn check_imported_key_survives_node_failure(demo: &mut DemoCluster, browser: &Ch
     wait_for_text(browser, "data-webauthn=\"get\"");
     let mut nodes = std::iter::zip(before, accepted(demo));
     let login_node = nodes.position(|(before, after)| after > before);
-    demo.kill(login_node.expect("a node took the password"));
+    demo.kill(login_node.expect("a node accepted the password"));
     browser.click("form[data-webauthn] button");
     wait_for_text(browser, "Blue key");
 }
@@ -187,7 +187,7 @@ fn log_in_with_totp(demo: &DemoCluster) -> UserAgent {
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
     // The current code may already have been used for enrollment.
     let code = TotpSecret::from_base32(&factors.totp_secret)
-        .expect("a secret")
+        .expect("a valid TOTP secret")
         .code(step + 1);
     // The recovery code form repeats the same hidden fields.
     let mut fields = page.hidden_fields();

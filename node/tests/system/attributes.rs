@@ -53,17 +53,17 @@ fn attributes_from_databases_and_files_are_released() {
          INSERT INTO role VALUES ('Physics', 'role', 'reader'), ('Physics', 'role', 'writer'), \
          ('Physics', 'unit', 'Science'), ('Law', 'role', 'judge'), ('PHYSICS', 'role', 'another unit');\n",
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let services = folder.path().join("services");
-    std::fs::create_dir(&services).expect("a folder");
-    std::fs::write(services.join("Attributes-7001.json"), DEFINITION).expect("written");
+    std::fs::create_dir(&services).expect("create a folder");
+    std::fs::write(services.join("Attributes-7001.json"), DEFINITION).expect("write a file");
     let services = services.display().to_string();
     let file = folder.path().join("people.json");
     std::fs::write(
         &file,
         r#"{"casuser": {"unit": "none", "badge": 7}, "CasUser": {"badge": 8}}"#,
     )
-    .expect("written");
+    .expect("write a file");
     let sources = [
         source_config(
             &users,
@@ -111,7 +111,7 @@ fn attributes_from_databases_and_files_are_released() {
         ])
         .arg(&demo.cluster.nodes[0].config)
         .output()
-        .expect("it runs");
+        .expect("run the command");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(
         report["sources"][1]["outcome"], "has 2 attributes",
@@ -142,29 +142,29 @@ fn attributes_from_databases_and_files_are_released() {
     );
     users.process.signal_group("CONT");
     roles.process.signal_group("CONT");
-    wait::until("people sign in again", READY_TIMEOUT, || {
+    wait::until("logins work again", READY_TIMEOUT, || {
         (log_in() == 302).then_some(())
     });
     // The node retries an optional source after a while.
-    wait::until("roles are there again", READY_TIMEOUT, || {
+    wait::until("the roles are released again", READY_TIMEOUT, || {
         (released_attributes(&demo)["role"] == json!(["reader", "writer"])).then_some(())
     });
 }
 
 /// Resolves a user's attributes with `castor accounts test`, without a running node.
 fn resolve_attributes(name: &str, sources: &str) -> Value {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let hash = "$argon2id$v=19$m=8,t=1,p=1$2OOjQh3X6nYNpffb3z2E8g$xSVKLjHgwyfQE3Cey5VPtJYGdO/Vo/zkRmS17V5R+ug";
     let users = format!("[[user]]\nname = \"{name}\"\npassword = \"{hash}\"\n");
     let config = format!("authn.file.path = \"users.toml\"\nauthn.attributes = [{sources}]\n");
     for (file, text) in [("users.toml", users), ("castor.toml", config)] {
-        std::fs::write(folder.path().join(file), text).expect("written");
+        std::fs::write(folder.path().join(file), text).expect("write a file");
     }
     let output = castor()
         .args(["accounts", "test", name, "--json", "--config"])
         .arg(folder.path().join("castor.toml"))
         .output()
-        .expect("it runs");
+        .expect("run the command");
     let error = String::from_utf8_lossy(&output.stderr);
     let mut report: Value =
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{name}: {error}"));

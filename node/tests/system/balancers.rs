@@ -52,7 +52,10 @@ fn without_retries(text: &str) -> String {
     });
     let text: String = kept.flat_map(|line| [line, "\n"]).collect();
     let checks = "check inter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error mark-down";
-    assert!(text.contains(checks), "the page has other checks");
+    assert!(
+        text.contains(checks),
+        "the health checks in the manual have changed"
+    );
     text.replace(checks, "check inter 5s fall 1 rise 1")
         .replace("retries 3", "retries 0")
         .replace("retries 2", "retries 0")

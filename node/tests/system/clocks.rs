@@ -28,18 +28,18 @@ fn authentication_date_ms(demo: &DemoCluster, node: usize, user: &mut UserAgent)
     let date =
         &validation["serviceResponse"]["authenticationSuccess"]["attributes"]["authenticationDate"];
     let date = date.as_str().or_else(|| date[0].as_str()).expect("a date");
-    let date: Timestamp = date.parse().expect("a moment");
+    let date: Timestamp = date.parse().expect("a valid timestamp");
     date.as_millisecond() as f64
 }
 
 #[test]
 fn clock_step_on_all_hosts_keeps_sessions_and_corrects_dates() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let file = folder.path().join("clock");
     // The nodes read the file all the time, so they must never find it empty.
     let set_offset = |seconds: &str| {
         let next = file.with_extension("next");
-        std::fs::write(&next, seconds).expect("a writable folder");
+        std::fs::write(&next, seconds).expect("write a file");
         std::fs::rename(&next, &file).expect("the clock is set");
     };
     set_offset("-3600\n");
@@ -58,7 +58,7 @@ fn clock_step_on_all_hosts_keeps_sessions_and_corrects_dates() {
 
     set_offset("+0\n");
     wait::until(
-        "every node tells the right time",
+        "every node reports the correct time",
         CORRECTION_TIMEOUT,
         || {
             let mut is_correct =
@@ -71,7 +71,7 @@ fn clock_step_on_all_hosts_keeps_sessions_and_corrects_dates() {
 
 #[test]
 fn totp_works_when_one_node_starts_with_wrong_clock() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let file = folder.path().join("clock");
     let mut demo = DemoCluster::start_with(&["--set", "http.rest=true"]);
     let first_step = codes::current_step();
@@ -86,7 +86,7 @@ fn totp_works_when_one_node_starts_with_wrong_clock() {
         let response = codes::log_in(&demo, node, codes::current_step() + step_offset);
         assert_eq!(response.status, 201, "node {node}: {}", response.body);
     }
-    let report = String::from_utf8(demo.admin(1, &["doctor"]).stdout).expect("text");
+    let report = String::from_utf8(demo.admin(1, &["doctor"]).stdout).expect("valid UTF-8");
     let finding = format!("The clock of {} ", demo.cluster.nodes[0].name);
     assert!(report.contains(&finding), "{report}");
     let status = demo.status(0);

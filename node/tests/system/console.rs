@@ -22,7 +22,7 @@ fn operator_finds_user_and_ends_sessions() {
     let command = ["audit", "why", "--application", UNKNOWN_SERVICE, "--json"];
     let has_all_refusals = || {
         let output = demo.admin(0, &command).stdout;
-        let text = String::from_utf8(output).expect("text");
+        let text = String::from_utf8(output).expect("valid UTF-8");
         let is_listed =
             |node: &DemoNodeInfo| text.contains(&format!("\"node\": \"{}\"", node.name));
         cluster.nodes.iter().all(is_listed).then_some(())
@@ -50,10 +50,10 @@ fn operator_finds_user_and_ends_sessions() {
         operator.send_keys(TAB);
         operator.send_keys(&format!("{}{ENTER}", cluster.admin_password));
         let arrived = || operator.url().ends_with("/console/sessions").then_some(());
-        wait::until("the console", Duration::from_secs(10), arrived);
+        wait::until("the console is shown", Duration::from_secs(10), arrived);
         operator.type_into("input[name=user]", &format!("{}{ENTER}", cluster.username));
         let found = || operator.source().contains("1 session of").then_some(());
-        wait::until("the session", Duration::from_secs(10), found);
+        wait::until("the session is listed", Duration::from_secs(10), found);
         let refusals = format!("/refusals?application={UNKNOWN_SERVICE}");
         for page in [
             "",
@@ -86,12 +86,15 @@ fn operator_finds_user_and_ends_sessions() {
                 .contains("The session has ended.")
                 .then_some(())
         };
-        wait::until("the end", Duration::from_secs(10), ended);
+        wait::until("the session has ended", Duration::from_secs(10), ended);
         let messages = operator.console_messages();
         assert!(messages.is_empty(), "{messages:#?}");
 
         user.navigate(&format!("{}/login", cluster.front));
-        assert!(user.source().contains("id=\"password\""), "still signed in");
+        assert!(
+            user.source().contains("id=\"password\""),
+            "the user is still logged in"
+        );
     }
 }
 
@@ -104,9 +107,9 @@ fn register_saml_sp(operator: &Chromium, console: &str, width: u32) {
          Binding='urn:oasis:names:tc:SAML:2.0:bindings:HTTP-POST' Location='{entity_id}/acs'/></SPSSODescriptor>\
          </EntityDescriptor>"
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let file = folder.path().join("metadata.xml");
-    std::fs::write(&file, metadata).expect("a file");
+    std::fs::write(&file, metadata).expect("write a file");
     operator.navigate(&format!("{console}/applications/new?kind=saml"));
     operator.type_into("#metadata_file", &file.display().to_string());
     for (button, message) in [("read", "id=\"name\""), ("save", "is saved")] {

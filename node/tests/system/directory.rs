@@ -24,7 +24,11 @@ fn slapd_pid(demo: &DemoCluster) -> u32 {
 #[test]
 fn ldap_users_log_in_and_see_account_problems() {
     let demo = DemoCluster::start_with(&["--ldap"]);
-    let ldap = demo.cluster.ldap.clone().expect("a directory");
+    let ldap = demo
+        .cluster
+        .ldap
+        .clone()
+        .expect("the demo has an LDAP server");
     let response = log_in(&demo, &ldap.username.to_uppercase(), &ldap.password);
     let url = validate_url(&demo.cluster.nodes[1].url, APP, &response.ticket());
     let validation: Value = serde_json::from_str(&demo.client().get(&url).body).expect("JSON");
@@ -35,7 +39,7 @@ fn ldap_users_log_in_and_see_account_problems() {
     assert_eq!(
         groups,
         &serde_json::json!(["faculty", "mathematics"]),
-        "one in the other"
+        "nested groups are resolved"
     );
 
     let expect_refusal = |name: &str, password: &str| {
@@ -66,7 +70,7 @@ fn ldap_users_log_in_and_see_account_problems() {
         .args(["accounts", "test", &ldap.username, "--json", "--config"])
         .arg(&demo.cluster.nodes[0].config)
         .output()
-        .expect("it runs");
+        .expect("the process runs");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(
         report["person"]["attributes"]["commonName"][0],
@@ -77,11 +81,15 @@ fn ldap_users_log_in_and_see_account_problems() {
 #[test]
 fn filter_cannot_select_another_users_entry() {
     let demo = DemoCluster::start_with(&["--ldap"]);
-    let ldap = demo.cluster.ldap.clone().expect("a directory");
+    let ldap = demo
+        .cluster
+        .ldap
+        .clone()
+        .expect("the demo has an LDAP server");
     let config = std::fs::read_to_string(&demo.cluster.nodes[0].config).expect("a configuration");
     let mut config: toml::Table = config.parse().expect("TOML");
     let password = demo.folder().join("password");
-    std::fs::write(&password, &ldap.password).expect("written");
+    std::fs::write(&password, &ldap.password).expect("write a file");
     let mut try_with = |filter: &str| {
         let directory = &mut config["authn"]["ldap"][0];
         let directory = directory.as_table_mut().expect("a table");
@@ -89,18 +97,18 @@ fn filter_cannot_select_another_users_entry() {
         directory.insert("bind_as".to_owned(), name.into());
         directory.insert("filter".to_owned(), filter.into());
         let path = demo.folder().join("direct.toml");
-        std::fs::write(&path, config.to_string()).expect("written");
+        std::fs::write(&path, config.to_string()).expect("write a file");
         let output = castor()
             .args(["accounts", "test", &ldap.username, "--password", "--json"])
             .arg("--config")
             .arg(&path)
-            .stdin(std::fs::File::open(&password).expect("it is there"))
+            .stdin(std::fs::File::open(&password).expect("open the password file"))
             .output()
-            .expect("it runs");
+            .expect("the process runs");
         let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
         report["handlers"][1]["outcome"]
             .as_str()
-            .expect("a text")
+            .expect("a string")
             .to_owned()
     };
     assert_eq!(try_with("(uid={user})"), "the password is right");
@@ -112,7 +120,11 @@ fn filter_cannot_select_another_users_entry() {
 #[test]
 fn directory_outage_keeps_sessions_and_recovers() {
     let demo = DemoCluster::start_with(&["--ldap"]);
-    let ldap = demo.cluster.ldap.clone().expect("a directory");
+    let ldap = demo
+        .cluster
+        .ldap
+        .clone()
+        .expect("the demo has an LDAP server");
     let mut user = demo.client();
     user.log_in_as(&demo.cluster.front, APP, &ldap.username, &ldap.password)
         .ticket();
@@ -138,23 +150,27 @@ fn directory_outage_keeps_sessions_and_recovers() {
         .stderr(std::process::Stdio::null())
         .spawn()
         .expect("slapd starts");
-    wait::until("people sign in again", READY_TIMEOUT, || {
+    wait::until("logins work again", READY_TIMEOUT, || {
         (log_in(&demo, &ldap.username, &ldap.password).status == 302).then_some(())
     });
-    restarted.kill().expect("it runs");
-    restarted.wait().expect("it ends");
+    restarted.kill().expect("the process runs");
+    restarted.wait().expect("slapd exits");
 }
 
 #[test]
 fn ldap_settings_reload_without_restart() {
     let demo = DemoCluster::start_with(&["--ldap"]);
-    let ldap = demo.cluster.ldap.clone().expect("a directory");
+    let ldap = demo
+        .cluster
+        .ldap
+        .clone()
+        .expect("the demo has an LDAP server");
     let node = &demo.cluster.nodes[0];
     let change = |key: &str, value: toml::Value| {
         let mut config = demo.config(0);
         let directory = config["authn"]["ldap"][0].as_table_mut();
         directory.expect("a table").insert(key.to_owned(), value);
-        std::fs::write(&node.config, config.to_string()).expect("written");
+        std::fs::write(&node.config, config.to_string()).expect("write a file");
     };
     let attributes = || {
         let response = demo
@@ -166,9 +182,11 @@ fn ldap_settings_reload_without_restart() {
     };
     assert_eq!(attributes()["mail"][0], "ada@example.edu");
     change("attributes", vec!["uid:mail"].into());
-    wait::until("the new value is there", Duration::from_secs(10), || {
-        (attributes()["mail"][0] == "ada").then_some(())
-    });
+    wait::until(
+        "the new mapping is applied",
+        Duration::from_secs(10),
+        || (attributes()["mail"][0] == "ada").then_some(()),
+    );
     // The connections of the reloaded source appear in the metrics, once.
     assert!(demo.metric(0, "castor_ldap_connections") >= 1.0);
 
@@ -181,11 +199,15 @@ fn ldap_settings_reload_without_restart() {
         let original = demo.config(0)["authn"]["ldap"][0][key].clone();
         change(key, wrong.into());
         let result = |expected: f64| (demo.metric(0, "castor_degraded") == expected).then_some(());
-        wait::until("the mistake is told", Duration::from_secs(10), || {
+        wait::until("the node is degraded", Duration::from_secs(10), || {
             result(1.0)
         });
         assert_eq!(attributes()["mail"][0], "ada");
         change(key, original);
-        wait::until("it is mended", Duration::from_secs(10), || result(0.0));
+        wait::until(
+            "the node is no longer degraded",
+            Duration::from_secs(10),
+            || result(0.0),
+        );
     }
 }

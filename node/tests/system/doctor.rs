@@ -32,7 +32,7 @@ fn finding_codes(report: &Value) -> BTreeSet<&str> {
 /// Gives the first node definitions and a setting that differ from those of its peers.
 fn diverge_first_node(demo: &mut DemoCluster) {
     let folder = demo.folder().join("other-services");
-    fs::create_dir(&folder).expect("a folder");
+    fs::create_dir(&folder).expect("create a folder");
     for entry in fs::read_dir(demo.folder().join("services")).expect("definitions") {
         let path = entry.expect("a file").path();
         let text = fs::read_to_string(&path).expect("a definition") + "\n";
@@ -54,10 +54,10 @@ fn diverge_first_node(demo: &mut DemoCluster) {
 fn forward_client_request_ids(demo: &DemoCluster) {
     let folder = demo.folder().join("nginx");
     let path = folder.join("nginx.conf");
-    let text = fs::read_to_string(&path).expect("nginx has a configuration");
+    let text = fs::read_to_string(&path).expect("read nginx.conf");
     let line = "proxy_set_header Castor-Request-Id $request_id;";
     assert!(text.contains(line), "{text}");
-    fs::write(&path, text.replace(line, "")).expect("nginx gets another one");
+    fs::write(&path, text.replace(line, "")).expect("write nginx.conf");
     let pid = fs::read_to_string(folder.join("nginx.pid")).expect("nginx runs");
     signal("HUP", pid.trim().parse().expect("a process id"));
 }
@@ -65,7 +65,7 @@ fn forward_client_request_ids(demo: &DemoCluster) {
 #[test]
 fn doctor_finds_real_faults_and_none_in_healthy_cluster() {
     let mut demo = DemoCluster::start_trusting_demo_ca(&[]);
-    wait::until("nothing is found", READY_TIMEOUT, || {
+    wait::until("doctor reports no findings", READY_TIMEOUT, || {
         let (code, report) = run_doctor(&demo);
         (code == Some(0) && finding_codes(&report).is_empty()).then_some(())
     });

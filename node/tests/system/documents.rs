@@ -26,7 +26,7 @@ fn definition(id: u32, name: &str, pattern: &str) -> String {
 fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> String {
     let output = demo.admin(node, command);
     assert!(output.status.success(), "{command:?}: {output:?}");
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("valid UTF-8")
 }
 
 fn wiki_is_registered(demo: &DemoCluster, node: usize) -> bool {
@@ -35,7 +35,7 @@ fn wiki_is_registered(demo: &DemoCluster, node: usize) -> bool {
 }
 
 fn wait_for_wiki(demo: &DemoCluster, expected: bool) {
-    wait::until("the same at all nodes", READY_TIMEOUT, || {
+    wait::until("the change has reached all nodes", READY_TIMEOUT, || {
         (0..3)
             .all(|node| wiki_is_registered(demo, node) == expected)
             .then_some(())
@@ -52,7 +52,7 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
     assert!(!wiki_is_registered(&demo, 0));
     let file = demo.folder().join("wiki-7001.json");
     let text = definition(7001, "Wiki", "^https://wiki\\.example\\.org/.*");
-    fs::write(&file, &text).expect("a file");
+    fs::write(&file, &text).expect("write a file");
     let file = file.display().to_string();
     run(&demo, 0, &["services", "put", &file]);
     wait_for_wiki(&demo, true);
@@ -62,13 +62,13 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
         demo.kill(node);
     }
     for node in [0, 2] {
-        fs::remove_dir_all(state_folder(&demo, node)).expect("the documents are there");
+        fs::remove_dir_all(state_folder(&demo, node)).expect("remove the state folder");
     }
     (0..3).for_each(|node| demo.restart(node));
     (0..3).for_each(|node| demo.wait_ready(node));
     assert!(
         (0..3).all(|node| wiki_is_registered(&demo, node)),
-        "ready nodes have it"
+        "ready nodes must have the definition"
     );
 
     // A node that was down must not resurrect a deleted definition.
@@ -90,9 +90,9 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
     // A file takes precedence.
     let other_definition = definition(7001, "Wiki", "^https://elsewhere\\.example\\.org/.*");
     let override_file = demo.folder().join("services/Wiki-7001.json");
-    fs::write(&override_file, other_definition).expect("the folder of all nodes");
+    fs::write(&override_file, other_definition).expect("write the definition file");
     wait_for_wiki(&demo, false);
-    wait::until("the status tells of the file", READY_TIMEOUT, || {
+    wait::until("the status reports the file", READY_TIMEOUT, || {
         let status = run(&demo, 1, &["status"]);
         status
             .contains("node3 uses files instead of 1 stored definition")
@@ -104,7 +104,7 @@ fn definition_replicates_and_survives_restart_of_all_nodes() {
         output.contains("definition-hidden") && output.contains("7001 (Wiki-7001.json)"),
         "{output}"
     );
-    fs::remove_file(override_file).expect("it was written");
+    fs::remove_file(override_file).expect("remove the definition file");
     wait_for_wiki(&demo, true);
 }
 
@@ -117,7 +117,7 @@ fn conflicting_edits_in_partition_converge_and_are_reported() {
     store(&demo, 0, 7001, "Wiki").expect("stored");
     relays.set_cut(true);
     for (node, name) in [(0, "Here"), (1, "There")] {
-        store(&demo, node, 7001, name).expect("each side goes on");
+        store(&demo, node, 7001, name).expect("each side accepts changes");
     }
     let duplicates =
         [(0, "Older"), (1, "Newer")].map(|(node, name)| add_saml_sp(&demo, node, name));
@@ -130,7 +130,7 @@ fn conflicting_edits_in_partition_converge_and_are_reported() {
             .map(|entry| entry["version"].to_string())
             .collect::<Vec<_>>()
     };
-    wait::until("one history", READY_TIMEOUT, || {
+    wait::until("the histories have converged", READY_TIMEOUT, || {
         let first = versions(0);
         let has_converged = first.len() == 3 && (1..3).all(|node| versions(node) == first);
         has_converged.then_some(())
@@ -142,7 +142,10 @@ fn conflicting_edits_in_partition_converge_and_are_reported() {
             String::from_utf8_lossy(&listed.stderr),
         );
         let history = run(&demo, node, &["services", "history", "7001"]);
-        assert!(names.contains("There"), "the later one: {history}");
+        assert!(
+            names.contains("There"),
+            "the later edit must win: {history}"
+        );
         assert!(stderr.contains("was overwritten"), "{stderr}");
     }
     wait_for_duplicate_warning(&demo, &duplicates);
@@ -158,11 +161,11 @@ fn add_saml_sp(demo: &DemoCluster, node: usize, name: &str) -> String {
          </EntityDescriptor>"
     );
     let file = demo.folder().join("journals.xml");
-    fs::write(&file, metadata).expect("a file");
+    fs::write(&file, metadata).expect("write a file");
     let file = file.display().to_string();
     let output = run(demo, node, &["saml", "add", &file, "--name", name]);
-    let id = output.split_once("definition ").expect("its id").1;
-    let id = id.split(',').next().expect("its id").to_owned();
+    let id = output.split_once("definition ").expect("a definition id").1;
+    let id = id.split(',').next().expect("a definition id").to_owned();
     let stored = run(demo, node, &["services", "get", &id]);
     let stored: Value = serde_json::from_str(&stored).expect("JSON");
     let attribute = &stored["usernameAttributeProvider"]["usernameAttribute"];
@@ -220,9 +223,9 @@ fn discard_unflushed_writes(demo: &DemoCluster, node: usize) {
         let file = state_folder(demo, node).join(part);
         let flushed = file.with_file_name(format!("{part}.flushed"));
         if flushed.exists() {
-            fs::copy(flushed, file).expect("the copy replaces it");
+            fs::copy(flushed, file).expect("restore the flushed copy");
         } else if file.exists() {
-            fs::remove_file(file).expect("it was never flushed");
+            fs::remove_file(file).expect("remove the unflushed file");
         }
     }
 }
@@ -239,7 +242,7 @@ fn acknowledged_change_survives_power_loss() {
     let library = build_power_loss_library(&demo).display().to_string();
     for node in 0..3 {
         demo.kill(node);
-        fs::remove_dir_all(state_folder(&demo, node)).expect("the documents are there");
+        fs::remove_dir_all(state_folder(&demo, node)).expect("remove the state folder");
     }
     (0..3).for_each(|node| demo.restart_with(node, &[("LD_PRELOAD", &library)]));
     (0..3).for_each(|node| demo.wait_ready(node));

@@ -35,7 +35,7 @@ fn draining_node_finishes_validations_and_refuses_logins() {
     let refused = demo.client().get(&login_url(&node, APP));
     assert_eq!(refused.status, 503, "{}", refused.body);
     assert_eq!(refused.header("connection"), "close");
-    assert!(!demo.is_ready(0), "a draining node says ready");
+    assert!(!demo.is_ready(0), "a draining node reports ready");
     let response = demo.client().get(&validate_url(&node, APP, &before));
     assert_eq!(
         response.validation_result().as_ref(),
@@ -50,13 +50,13 @@ fn draining_node_finishes_validations_and_refuses_logins() {
         assert_eq!(
             response.validation_result().as_ref(),
             Ok(&cluster.username),
-            "through the front"
+            "through the proxy"
         );
     }
 
     let output = demo.admin(0, &["resume"]);
     assert!(output.status.success(), "{output:?}");
-    wait::until("the node is back", READY_TIMEOUT, || {
+    wait::until("the node is ready again", READY_TIMEOUT, || {
         demo.is_ready(0).then_some(())
     });
     user.next_ticket(&node, APP);
@@ -67,7 +67,7 @@ fn drain_can_be_canceled_during_delay() {
     let demo = DemoCluster::start_with(&["--set", "http.drain_delay=1m"]);
     std::thread::scope(|scope| {
         let drain = scope.spawn(|| demo.admin(0, &["drain"]));
-        wait::until("the node says that it drains", READY_TIMEOUT, || {
+        wait::until("the node is draining", READY_TIMEOUT, || {
             (!demo.is_ready(0)).then_some(())
         });
         let output = demo.admin(0, &["resume"]);
@@ -82,7 +82,7 @@ fn drain_can_be_canceled_during_delay() {
 fn admin_socket_is_restricted_to_owner_and_group() {
     let demo = DemoCluster::start();
     for node in &demo.cluster.nodes {
-        let status = fs::metadata(&node.admin_socket).expect("the socket is there");
+        let status = fs::metadata(&node.admin_socket).expect("the socket exists");
         assert!(
             status.file_type().is_socket(),
             "{}",
@@ -94,7 +94,7 @@ fn admin_socket_is_restricted_to_owner_and_group() {
     assert_eq!(
         listing.permissions().mode() & 0o777,
         0o600,
-        "it holds the password"
+        "cluster.json contains the password"
     );
 }
 
@@ -105,7 +105,7 @@ fn interrupted_demo_leaves_no_process() {
     let status = demo.interrupt();
     assert!(status.success(), "{status}");
     for pid in nodes {
-        wait::until("the node is gone", READY_TIMEOUT, || {
+        wait::until("the node has exited", READY_TIMEOUT, || {
             (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
         });
     }
@@ -126,7 +126,7 @@ fn is_running(pid: u32) -> bool {
 
 #[test]
 fn demo_interrupted_during_startup_leaves_no_process() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("create a folder");
     let folder = directory.path().join("demo");
     let mut process = castor()
         .args(["demo", "--fill", "200000", "--dir"])
@@ -141,7 +141,7 @@ fn demo_interrupted_during_startup_leaves_no_process() {
     });
     assert!(
         !folder.join("cluster.json").exists(),
-        "the start was over before it was interrupted"
+        "startup finished before the interrupt"
     );
     let all = [children(process.id()), workers].concat();
     signal("INT", process.id());

@@ -79,7 +79,11 @@ fn removing_dead_node_propagates_to_all_peers() {
     let mut demo = DemoCluster::start();
     let name = demo.cluster.nodes[2].name.clone();
     let remove = |demo: &DemoCluster| demo.admin(0, &["members", "remove", &name]);
-    assert_eq!(remove(&demo).status.code(), Some(1), "it is there");
+    assert_eq!(
+        remove(&demo).status.code(),
+        Some(1),
+        "a running node cannot be removed"
+    );
     demo.kill(2);
     wait::until("the dead node is removed", READY_TIMEOUT, || {
         remove(&demo).status.success().then_some(())
@@ -90,11 +94,11 @@ fn removing_dead_node_propagates_to_all_peers() {
             status.status.success().then_some(())
         });
         let members = demo.status(node)["members"].as_array().map(Vec::len);
-        assert_eq!(members, Some(1), "the other one is left");
+        assert_eq!(members, Some(1), "one peer remains");
     }
     demo.restart(2);
     demo.wait_ready(2);
-    wait::until("it is a member again", READY_TIMEOUT, || {
+    wait::until("the node has rejoined", READY_TIMEOUT, || {
         let members = demo.status(0)["members"].as_array()?.len();
         (members == 2).then_some(())
     });
@@ -111,7 +115,7 @@ fn suspended_node_does_not_make_peers_unready() {
     let noticed = wait::poll(READY_TIMEOUT, || {
         assert!(
             demo.is_ready(0) && demo.is_ready(1),
-            "an unready node beside a stopped one"
+            "a suspended node made a peer unready"
         );
         let page = demo.ops(0, "/metrics")?.body;
         let dead = page
@@ -122,7 +126,7 @@ fn suspended_node_does_not_make_peers_unready() {
     user.log_in(&demo.cluster, &node, APP);
     let ready = demo.is_ready(0) && demo.is_ready(1);
     signal("CONT", stopped);
-    assert!(ready, "an unready node beside a stopped one");
+    assert!(ready, "a suspended node made a peer unready");
     assert!(
         noticed.is_some(),
         "the stopped node was never declared dead"
@@ -146,7 +150,7 @@ fn gossip_detects_kill_before_link_timeout_but_tolerates_pause() {
     let mut demo = DemoCluster::start();
     for victim in 0..3 {
         let others = [(victim + 1) % 3, (victim + 2) % 3];
-        wait::until("both others see it", READY_TIMEOUT, || {
+        wait::until("both peers report the node as ready", READY_TIMEOUT, || {
             let mut states = others
                 .into_iter()
                 .map(|observer| member_state(&demo, victim, observer));
@@ -161,16 +165,23 @@ fn gossip_detects_kill_before_link_timeout_but_tolerates_pause() {
             states.find(|state| state == "dead")
         });
         signal("CONT", paused);
-        assert_eq!(suspected, None, "after a pause of a second");
+        assert_eq!(
+            suspected, None,
+            "a one-second pause must not mark the node as dead"
+        );
         demo.wait_ready(victim);
         let killed = wait::now();
         demo.kill(victim);
-        wait::until("both others call it dead", Duration::from_secs(4), || {
-            let mut states = others
-                .into_iter()
-                .map(|observer| member_state(&demo, victim, observer));
-            states.all(|state| state == "dead").then_some(())
-        });
+        wait::until(
+            "both peers report the node as dead",
+            Duration::from_secs(4),
+            || {
+                let mut states = others
+                    .into_iter()
+                    .map(|observer| member_state(&demo, victim, observer));
+                states.all(|state| state == "dead").then_some(())
+            },
+        );
         println!("dead after {:?}", killed.elapsed());
         demo.restart(victim);
         demo.wait_ready(victim);
@@ -184,7 +195,7 @@ fn unread_connections(base: &str) -> usize {
         .next()
         .and_then(|rest| rest.split('/').next());
     let port: u16 = port.and_then(|port| port.parse().ok()).expect("a port");
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("the kernel's connections");
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("read /proc/net/tcp");
     let fields = table
         .lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -240,7 +251,7 @@ fn resumed_node_never_serves_from_stale_state() {
         }
         assert!(
             !response.is_login_form(),
-            "request {index}: the session was forgotten"
+            "request {index}: the session was lost"
         );
         let validation = validate_url(&urls[index % 2], APP, &response.ticket());
         let result = demo.client().get(&validation).validation_result();

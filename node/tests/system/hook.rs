@@ -40,11 +40,12 @@ fn log_in(demo: &DemoCluster, browser: &mut UserAgent, behavior: &str) -> Buffer
 }
 
 fn start(settings: &[&str]) -> (DemoCluster, ExternalProcess, tempfile::TempDir) {
-    let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let (folder, [port]) = (tempfile::tempdir().expect("create a folder"), free_ports());
     let secret = folder.path().join("secret");
-    std::fs::write(&secret, "a-secret-for-the-hook").expect("written");
-    std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).expect("changed");
-    std::fs::write(folder.path().join("index.php"), HOOK).expect("written");
+    std::fs::write(&secret, "a-secret-for-the-hook").expect("write a file");
+    std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600))
+        .expect("set permissions");
+    std::fs::write(folder.path().join("index.php"), HOOK).expect("write a file");
     let mut php = Command::new("php");
     php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
         .arg(folder.path());
@@ -63,7 +64,7 @@ fn interrupt_id(page: &BufferedResponse) -> &str {
     let (_, id) = page
         .body
         .split_once("login%3Finterrupt%3D")
-        .expect("a link back");
+        .expect("a resume link");
     id.split('"').next().expect("an id")
 }
 

@@ -23,7 +23,7 @@ fn run(demo: &DemoCluster, node: usize, command: &[&str]) -> Value {
 /// Returns the id and role of each key of a node, the current one first.
 fn list_keys(demo: &DemoCluster, node: usize) -> Vec<(String, String)> {
     let listed = run(demo, node, &["keys", "list"]);
-    let text = |key: &Value, name: &str| key[name].as_str().expect("a text").to_owned();
+    let text = |key: &Value, name: &str| key[name].as_str().expect("a string").to_owned();
     let listed = listed["keys"].as_array().expect("keys").iter();
     listed
         .map(|key| (text(key, "id"), text(key, "role")))
@@ -76,18 +76,18 @@ fn rotate_and_remove_keys() -> DemoCluster {
         assert_eq!(
             current_keys.len(),
             first.len() + node + 1,
-            "the old ones still open"
+            "old keys are kept for decryption"
         );
     }
     stop.store(true, Ordering::Relaxed);
     for worker in workers {
-        assert!(worker.join().expect("nobody was refused") > 0);
+        assert!(worker.join().expect("no request failed under load") > 0);
     }
     early.next_ticket(&demo.cluster.nodes[1].url, APP);
 
     let offline = demo.cluster.nodes[2].name.clone();
     demo.kill(2);
-    wait::until("the others notice", READY_TIMEOUT, || {
+    wait::until("the peers detect the failure", READY_TIMEOUT, || {
         let status = demo.status(0);
         let members = status["members"].as_array()?.clone();
         members
@@ -103,7 +103,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
     run(&demo, 0, &["keys", "rotate"]);
     demo.restart(2);
     demo.wait_ready(2);
-    wait::until("the node has what it missed", READY_TIMEOUT, || {
+    wait::until("the restarted node has the new keys", READY_TIMEOUT, || {
         (list_keys(&demo, 2) == list_keys(&demo, 0)).then_some(())
     });
     early.next_ticket(&demo.cluster.nodes[2].url, APP);
@@ -122,7 +122,7 @@ fn rotate_and_remove_keys() -> DemoCluster {
     for node in 0..3 {
         assert!(
             list_keys(&demo, node).iter().all(|(id, _)| *id != old),
-            "all have removed it"
+            "every node has removed the key"
         );
     }
 
@@ -171,19 +171,19 @@ fn banned_node_stays_out_and_sessions_survive() {
     let before = list_keys(&demo, 0);
     let banned = demo.cluster.nodes[2].name.clone();
     let self_ban = demo.admin(2, &["members", "ban", &banned]);
-    assert_eq!(self_ban.status.code(), Some(1), "not on the node itself");
+    assert_eq!(self_ban.status.code(), Some(1), "a node cannot ban itself");
     run(&demo, 0, &["members", "ban", &banned]);
-    wait::until("the node ends", READY_TIMEOUT, || {
+    wait::until("the banned node exits", READY_TIMEOUT, || {
         demo.has_exited(2).then_some(())
     });
-    wait::until("both others are healthy without it", READY_TIMEOUT, || {
+    wait::until("the remaining nodes are healthy", READY_TIMEOUT, || {
         let healthy = |node| demo.status(node)["healthy"] == true;
         (healthy(0) && healthy(1)).then_some(())
     });
     let after = list_keys(&demo, 1);
     assert_ne!(
         after[0], before[0],
-        "the node does not have the present key"
+        "the node does not have the current key"
     );
     // The ban survives a restart of all other nodes.
     for node in [0, 1] {
@@ -192,7 +192,7 @@ fn banned_node_stays_out_and_sessions_survive() {
         demo.wait_ready(node);
     }
     demo.restart(2);
-    wait::until("the node ends again", READY_TIMEOUT, || {
+    wait::until("the banned node exits again", READY_TIMEOUT, || {
         demo.has_exited(2).then_some(())
     });
     for node in [0, 1] {
@@ -232,13 +232,17 @@ fn ca_is_replaced_under_load() {
                 folder.join("node.pem"),
                 node.config.with_file_name("node.pem"),
             )
-            .expect("installed");
+            .expect("install the certificate");
         }
-        wait::until("every node has taken the files", READY_TIMEOUT, || {
-            let reloads = demo.log().matches("with the new certificate").count();
-            (reloads >= 3 * step).then_some(())
-        });
-        wait::until("all are linked", READY_TIMEOUT, || {
+        wait::until(
+            "every node has reloaded its certificate",
+            READY_TIMEOUT,
+            || {
+                let reloads = demo.log().matches("with the new certificate").count();
+                (reloads >= 3 * step).then_some(())
+            },
+        );
+        wait::until("all nodes are healthy", READY_TIMEOUT, || {
             (0..3)
                 .all(|node| demo.status(node)["healthy"] == true)
                 .then_some(())
@@ -246,6 +250,6 @@ fn ca_is_replaced_under_load() {
     }
     stop.store(true, Ordering::Relaxed);
     for worker in workers {
-        assert!(worker.join().expect("nobody was refused") > 0);
+        assert!(worker.join().expect("no request failed under load") > 0);
     }
 }

@@ -134,7 +134,7 @@ fn assert_close(label: &str, reported: f64, measured: f64) {
     let tolerance = (measured * 0.1).max(8.0);
     assert!(
         (reported - measured).abs() <= tolerance,
-        "{label}: {reported} ms inside, {measured} ms outside"
+        "{label}: reported {reported} ms, measured {measured} ms"
     );
 }
 
@@ -154,7 +154,7 @@ fn with_write_load<T>(demo: &DemoCluster, watch: impl FnOnce() -> T) -> T {
         let result = catch_unwind(AssertUnwindSafe(watch));
         // Stop the writer even after a panic.
         stop.store(true, Relaxed);
-        writer.join().expect("tickets were issued all the while");
+        writer.join().expect("the writer did not panic");
         result.unwrap_or_else(|failure| resume_unwind(failure))
     })
 }
@@ -165,7 +165,7 @@ fn reported_lag_matches_observed_lag() {
     let nodes: Vec<_> = (0..3).map(|i| demo.cluster_address(i)).collect();
     let relays = Relays::start(&nodes);
     demo.restart_behind(&relays.addresses);
-    assert!(relays.forwarded() > 0, "the nodes talk past the relays");
+    assert!(relays.forwarded() > 0, "the nodes bypass the relays");
     relays.delay(nodes[0], nodes[1], INJECTED_MS);
     let peer = format!("peer=\"{}\"", demo.cluster.nodes[1].name);
     let acks = |fraction: &str| {
@@ -174,7 +174,7 @@ fn reported_lag_matches_observed_lag() {
     };
     let (observations, reported) = with_write_load(&demo, || {
         let threshold = INJECTED_MS as f64 / 1000.0;
-        wait::until("the delay is felt", READY_TIMEOUT, || {
+        wait::until("the lag exceeds the injected delay", READY_TIMEOUT, || {
             let lag = demo.metric_with_label(0, "castor_replication_lag_seconds", &peer);
             (lag > threshold).then_some(())
         });
@@ -202,7 +202,7 @@ fn reported_lag_matches_observed_lag() {
         .collect();
     let (reported, measured): (Vec<f64>, Vec<f64>) = pairs.into_iter().unzip();
     assert_close("lag", mean(&reported), mean(&measured));
-    wait::until("the lag is over", READY_TIMEOUT, || {
+    wait::until("the lag is zero", READY_TIMEOUT, || {
         let lag = demo.metric_with_label(0, "castor_replication_lag_seconds", &peer);
         (lag == 0.0).then_some(())
     });
@@ -236,7 +236,7 @@ fn lag_to_suspended_node_grows_and_clears_on_resume() {
         "off by {} ms in 6 s",
         earliest - latest
     );
-    wait::until("the lag is over", READY_TIMEOUT, || {
+    wait::until("the lag is zero", READY_TIMEOUT, || {
         (lag() == 0.0).then_some(())
     });
 }

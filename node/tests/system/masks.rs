@@ -20,7 +20,11 @@ fn find_refusals(demo: &DemoCluster, name: &str) -> Vec<Value> {
 #[test]
 fn unknown_name_is_masked_even_during_directory_outage() {
     let demo = DemoCluster::start_with(&["--nodes", "2", "--ldap"]);
-    let ldap = demo.cluster.ldap.clone().expect("a directory");
+    let ldap = demo
+        .cluster
+        .ldap
+        .clone()
+        .expect("the demo has an LDAP server");
     let fail_login = |name: &str| {
         let mut user = demo.client();
         user.log_in_as(&demo.cluster.front, APP, name, "wrong")
@@ -33,11 +37,13 @@ fn unknown_name_is_masked_even_during_directory_outage() {
         "KILL",
         pid.expect("slapd runs").trim().parse().expect("a number"),
     );
-    wait::until("the directory is silent", Duration::from_secs(10), || {
-        (fail_login("Correct-Horse-2") == 503).then_some(())
-    });
+    wait::until(
+        "the directory is unavailable",
+        Duration::from_secs(10),
+        || (fail_login("Correct-Horse-2") == 503).then_some(()),
+    );
     for name in ["correct-horse-1", "CORRECT-HORSE-2"] {
-        let result = wait::until("it is found", Duration::from_secs(30), || {
+        let result = wait::until("the refusal is found", Duration::from_secs(30), || {
             find_refusals(&demo, name).into_iter().next()
         });
         let mask = result["mask"].as_str().expect("a mask");

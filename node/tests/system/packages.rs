@@ -7,7 +7,7 @@ use std::process::Command;
 
 /// Runs a command that must succeed.
 fn run_for_stdout(command: &mut Command) -> String {
-    let output = command.output().expect("it runs");
+    let output = command.output().expect("run the command");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {errors}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -15,17 +15,18 @@ fn run_for_stdout(command: &mut Command) -> String {
 
 #[test]
 fn packages_do_not_depend_on_umask_or_time_zone() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let built = folder.path().join("built");
-    std::fs::create_dir(&built).expect("made");
+    std::fs::create_dir(&built).expect("create a folder");
     // Use wrapper scripts, because packing the unoptimized binary would take longer than the rest
     // of the test.
     let castor = env!("CARGO_BIN_EXE_castor");
     for name in ["castor", "castor-loadtest"] {
         let program = built.join(name);
         let wrapper = format!("#!/bin/sh\n# For GLIBC_2.36.\nexec {castor} \"$@\"\n");
-        std::fs::write(&program, wrapper).expect("written");
-        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("set");
+        std::fs::write(&program, wrapper).expect("write a file");
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))
+            .expect("set permissions");
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("package/build-packages");
     let pack = |out: &str, umask: &str, zone: &str| {
@@ -74,7 +75,7 @@ fn packages_do_not_depend_on_umask_or_time_zone() {
     assert!(!listing.contains("/etc/castor/castor.toml\n"), "{listing}");
     assert!(!listing.contains("start castor"), "{listing}");
     let sbom = folder.path().join("here").join(format!("{name}.cdx.json"));
-    let sbom = std::fs::read(sbom).expect("readable");
+    let sbom = std::fs::read(sbom).expect("read the SBOM");
     let sbom: serde_json::Value = serde_json::from_slice(&sbom).expect("JSON");
     let components = sbom["components"].as_array().expect("a list");
     assert!(

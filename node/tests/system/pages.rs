@@ -36,10 +36,10 @@ pub(crate) fn save_screenshot(browser: &Chromium, name: &str) {
     // A blank page of this size is a much smaller file.
     assert!(
         png.len() > 8_000,
-        "{name}: {} bytes are a blank page",
+        "{name}: {} bytes, so the page is probably blank",
         png.len()
     );
-    fs::write(folder.join(format!("{name}.png")), png).expect("a writable folder");
+    fs::write(folder.join(format!("{name}.png")), png).expect("write a file");
 }
 
 pub(crate) fn wait_for_url(browser: &Chromium, prefix: &str) {
@@ -82,7 +82,10 @@ fn pages_fit_desktop_and_phone() {
             browser.source().contains("id=\"failure\"").then_some(())
         });
         check_page("wrong-password");
-        assert!(browser.source().contains("password"), "the form again");
+        assert!(
+            browser.source().contains("password"),
+            "the form is shown again"
+        );
         browser.type_into("input[name=password]", &cluster.password);
         browser.click("button[type=submit]");
         wait::until("the form is gone", READY_TIMEOUT, || {
@@ -158,7 +161,10 @@ fn notice_and_throttle_pages_fit_desktop_and_phone() {
     for (viewport, size) in [(DESKTOP, "desk"), (PHONE, "hand")] {
         let browser = Chromium::open(&viewport);
         browser.navigate(&format!("{}/login", cluster.front));
-        assert!(browser.source().contains("new disks"), "the notice");
+        assert!(
+            browser.source().contains("new disks"),
+            "the notice is shown"
+        );
         let name = format!("notice-{size}");
         assert_fits(&browser, &viewport, &name);
         save_screenshot(&browser, &name);
@@ -188,7 +194,7 @@ fn login_works_without_scripts() {
         .navigate("data:text/html,<title>plain</title><script>document.title='scripted'</script>");
     assert!(
         browser.source().contains("<title>plain"),
-        "scripts run in this browser"
+        "scripts must be disabled in this browser"
     );
     browser.navigate(&cluster.app);
     assert!(
@@ -211,7 +217,7 @@ fn login_works_without_scripts() {
     browser.click("noscript p");
     browser.click("form[action$='/account/app'] button");
     let is_shown = || browser.source().contains("class=\"qr\"").then_some(());
-    wait::until("the code for the app", Duration::from_secs(10), is_shown);
+    wait::until("the QR code is shown", Duration::from_secs(10), is_shown);
 }
 
 #[test]
@@ -260,7 +266,7 @@ fn cookie_and_pages_have_security_attributes() {
     }
     assert!(
         !cookie.contains("TGT-"),
-        "the ticket is in the cookie in clear"
+        "the cookie contains the TGT in plaintext"
     );
     let page = demo.client().get(&login_url(&cluster.front, APP));
     for (header, expected) in [

@@ -56,7 +56,7 @@ fn assert_cookie_stays(demo: &DemoCluster, node: usize, user: &mut UserAgent) {
         user.cookies["TGC"].clone(),
     );
     let handed_back = user.get_with_headers(&url, &[("Castor-Hand-Back", "503")]);
-    assert_eq!(handed_back.expect("an answer").status, 503);
+    assert_eq!(handed_back.expect("a response").status, 503);
     assert!(user.get(&url).is_login_form());
     assert_eq!(user.cookies.get("TGC"), Some(&before));
 }
@@ -77,8 +77,11 @@ fn both_sides_of_partition_keep_sessions_and_report_missing_nodes() {
     relays.isolate(Some(demo.cluster_address(2)));
     wait_for_connectivity(&demo, 2, "isolated");
     wait_for_primary_port(&demo, 2, false);
-    assert!(demo.is_ready(2), "an older proxy configuration needs it");
-    wait::until("the others see it dead", TIMEOUT, || {
+    assert!(
+        demo.is_ready(2),
+        "an isolated node stays ready, for older proxy configurations"
+    );
+    wait::until("each side reports the other as dead", TIMEOUT, || {
         let dead = |node| demo.metric_with_label(node, "castor_cluster_members", "dead");
         (dead(0) == 1.0 && dead(1) == 1.0 && dead(2) == 2.0).then_some(())
     });
@@ -101,10 +104,14 @@ fn both_sides_of_partition_keep_sessions_and_report_missing_nodes() {
         assert!(!page.contains("no session to end"), "{page}");
     }
     assert_eq!(demo.metric(2, "castor_logout_partial_total"), 2.0);
-    let code = wait::until("gossip about whom node 2 reaches", TIMEOUT, || {
-        let (code, status) = run_json(&demo, 0, &["status"]);
-        (status["reaches"][&nodes[1].name] == json!([nodes[0].name])).then_some(code)
-    });
+    let code = wait::until(
+        "the second node's reachability has spread by gossip",
+        TIMEOUT,
+        || {
+            let (code, status) = run_json(&demo, 0, &["status"]);
+            (status["reaches"][&nodes[1].name] == json!([nodes[0].name])).then_some(code)
+        },
+    );
     assert_eq!(code, Some(3));
     let doctor = run_json(&demo, 2, &["doctor"]).1.to_string();
     assert!(doctor.contains("node-isolated"), "{doctor}");
@@ -157,7 +164,7 @@ fn isolated_node_keeps_cookies_after_forgetting_peers() {
 fn lone_node_with_cluster_expect_waits_for_majority_or_operator() {
     let mut demo = DemoCluster::start_with(&["--set", "cluster.expect=3"]);
     let wait_until_blocked = |demo: &DemoCluster| {
-        wait::until("the node says why it waits", TIMEOUT, || {
+        wait::until("the node reports no_majority", TIMEOUT, || {
             let status = demo.ops(0, "/status")?;
             status.body.contains("no_majority").then_some(())
         });

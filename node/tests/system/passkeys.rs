@@ -3,7 +3,7 @@
 #[expect(
     dead_code,
     clippy::unwrap_used,
-    reason = "it belongs to the tests of the crate for keys"
+    reason = "shared with another crate's WebAuthn tests"
 )]
 #[path = "../../factors/tests/webauthn/key.rs"]
 mod key;
@@ -58,7 +58,8 @@ fn passkey_works_by_keyboard_and_survives_node_kill() {
     };
     // A user cannot remove the last factor while a service requires one.
     let mfa_definition = "services/Second_factor-5817420396617744.json";
-    std::fs::remove_file(demo.folder().join(mfa_definition)).expect("a definition of the demo");
+    std::fs::remove_file(demo.folder().join(mfa_definition))
+        .expect("remove the MFA service definition");
     let authenticator = browser.add_platform_authenticator();
     browser.navigate(&login_url(front, APP));
     check_page("login", "face, fingerprint or PIN");
@@ -98,7 +99,7 @@ fn passkey_works_by_keyboard_and_survives_node_kill() {
     check_page("removed", "is removed");
     let is_removed = || (browser.credential_count(&authenticator) == 0).then_some(());
     wait::until(
-        "the browser forgets it",
+        "the browser has deleted the passkey",
         Duration::from_secs(10),
         is_removed,
     );
@@ -123,7 +124,7 @@ fn between<'a>(page: &'a BufferedResponse, start: &str, end: &str) -> &'a str {
         .body
         .split_once(start)
         .unwrap_or_else(|| panic!("no {start}: {}", page.body));
-    rest.split_once(end).expect("an end").0
+    rest.split_once(end).expect("the end marker").0
 }
 
 /// Returns the hidden fields of the first form that posts to `action` under `/account`.
@@ -227,7 +228,7 @@ fn race_assertions(rounds: usize) {
         };
         let accepted = std::thread::scope(|scope| {
             let threads = [0, 1, 2].map(|index| scope.spawn(move || send(index)));
-            threads.map(|thread| thread.join().expect("an answer"))
+            threads.map(|thread| thread.join().expect("a response"))
         });
         assert_eq!(
             accepted.iter().filter(|accepted| **accepted).count(),
@@ -253,7 +254,7 @@ fn assertion_sent_to_three_nodes_is_accepted_once() {
 }
 
 #[test]
-#[ignore = "it takes minutes; `make clients` runs it"]
+#[ignore = "takes minutes; run by `make clients`"]
 fn thousand_raced_assertions_are_each_accepted_once() {
     race_assertions(1000);
 }

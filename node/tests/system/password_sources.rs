@@ -37,7 +37,7 @@ fn php_hash(algorithm: &str) -> String {
     let output = Command::new("php")
         .args(["-r", &code])
         .output()
-        .expect("PHP is there");
+        .expect("run php");
     String::from_utf8(output.stdout).expect("a hash")
 }
 
@@ -52,8 +52,8 @@ fn source_config(database: &TestDatabase, name: &str, url: &str, extra: &str) ->
 }
 
 fn start(settings: &str) -> (DemoCluster, tempfile::TempDir) {
-    let services = tempfile::tempdir().expect("a folder");
-    std::fs::write(services.path().join("Attributes-7001.json"), DEFINITION).expect("written");
+    let services = tempfile::tempdir().expect("create a folder");
+    std::fs::write(services.path().join("Attributes-7001.json"), DEFINITION).expect("write a file");
     let folder = services.path().display().to_string();
     let demo = DemoCluster::start_with(&[
         "--services",
@@ -94,7 +94,7 @@ fn test_account(demo: &DemoCluster, name: &str) -> String {
         .args(["accounts", "test", name, "--config"])
         .arg(demo.folder().join("node1/castor.toml"))
         .output()
-        .expect("it runs");
+        .expect("run the command");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
@@ -203,23 +203,31 @@ fn sql_users_log_in_and_lose_sessions_when_disabled() {
         .env("PGPASSWORD", crate::support::database::PASSWORD)
         .output();
     assert!(
-        update.as_ref().expect("psql is there").status.success(),
+        update.as_ref().expect("run psql").status.success(),
         "{update:?}"
     );
-    wait::until("the end of the session", Duration::from_secs(60), || {
-        deprovisioned
-            .get(&login_url(&demo.cluster.front, APP))
-            .is_login_form()
-            .then_some(())
-    });
+    wait::until(
+        "the disabled user's session has ended",
+        Duration::from_secs(60),
+        || {
+            deprovisioned
+                .get(&login_url(&demo.cluster.front, APP))
+                .is_login_form()
+                .then_some(())
+        },
+    );
 
     drop(students);
     assert_eq!(login_status(&demo, "bob", PASSWORD), 503);
-    wait::until("a failed check", Duration::from_secs(60), || {
-        demo.log()
-            .contains("a session was not checked")
-            .then_some(())
-    });
+    wait::until(
+        "a failed account check is logged",
+        Duration::from_secs(60),
+        || {
+            demo.log()
+                .contains("a session was not checked")
+                .then_some(())
+        },
+    );
     bob.next_ticket(&demo.cluster.front, APP);
     ada.next_ticket(&demo.cluster.front, APP);
 }
@@ -294,8 +302,8 @@ fn columns_are_read_as_text_and_missing_one_is_reported() {
 
 #[test]
 fn rest_source_checks_passwords_and_outage_keeps_sessions() {
-    let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
-    std::fs::write(folder.path().join("index.php"), REST_SERVICE).expect("written");
+    let (folder, [port]) = (tempfile::tempdir().expect("create a folder"), free_ports());
+    std::fs::write(folder.path().join("index.php"), REST_SERVICE).expect("write a file");
     let mut php = Command::new("php");
     php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
         .arg(folder.path());

@@ -41,7 +41,10 @@ fn expired_password_is_changed_at_login() {
     let demo = DemoCluster::start_with(&["--ldap"]);
     let (front, ldap) = (
         &demo.cluster.front,
-        demo.cluster.ldap.clone().expect("a directory"),
+        demo.cluster
+            .ldap
+            .clone()
+            .expect("the demo has an LDAP server"),
     );
     let (url, name) = (login_url(front, APP), &ldap.expired_username);
     let mut user = demo.client();
@@ -80,7 +83,10 @@ fn login_continues_after_expiry_warning() {
     let demo = DemoCluster::start_with(&["--ldap"]);
     let (front, ldap) = (
         &demo.cluster.front,
-        demo.cluster.ldap.clone().expect("a directory"),
+        demo.cluster
+            .ldap
+            .clone()
+            .expect("the demo has an LDAP server"),
     );
     let url = login_url(front, APP);
     let mut user = demo.client();

@@ -31,7 +31,7 @@ pub(crate) fn start_haproxy_with(
 ) -> (ExternalProcess, String) {
     let page = include_str!("../../../docs/reference/proxies.md");
     let text = page.split("```haproxy\n").nth(1).expect("a configuration");
-    let text = text.split("```").next().expect("its end");
+    let text = text.split("```").next().expect("a closing fence");
     let [port] = free_ports();
     let web = demo.folder().join("web");
     let read = |name: &str| fs::read_to_string(web.join(name)).expect("a file of the demo");
@@ -113,7 +113,7 @@ fn check_failover(demo: &mut DemoCluster, front: &str) {
         let pending: Vec<_> = tickets.iter().map(String::as_str).map(validate).collect();
         let responses = pending
             .into_iter()
-            .map(|pending| pending.join().expect("an answer"));
+            .map(|pending| pending.join().expect("a response"));
         responses.collect()
     });
     signal("CONT", stopped);
@@ -150,7 +150,7 @@ fn check_last_node_serves(demo: &mut DemoCluster, front: &str) -> Vec<String> {
             scope.spawn(move || shared.client().get(&url))
         };
         let pending: Vec<_> = tickets.iter().map(String::as_str).map(validate).collect();
-        wait::until("all are answered", TIMEOUT, || {
+        wait::until("all validations have finished", TIMEOUT, || {
             let page = shared.client().get(&login_url(front, APP));
             assert!(page.is_login_form(), "{} {}", page.status, page.body);
             let response = shared.client().get(&session);
@@ -162,12 +162,12 @@ fn check_last_node_serves(demo: &mut DemoCluster, front: &str) -> Vec<String> {
         });
         let responses = pending
             .into_iter()
-            .map(|pending| pending.join().expect("an answer"));
+            .map(|pending| pending.join().expect("a response"));
         let undecided = responses.filter(|response| response.status != 200);
         let undecided: Vec<u16> = undecided.map(|response| response.status.as_u16()).collect();
         assert!(
             undecided.len() >= 10,
-            "a few were undecidable: {undecided:?}"
+            "expected at least 10 undecided validations: {undecided:?}"
         );
         assert!(
             undecided.iter().all(|status| *status == 503),
@@ -181,7 +181,7 @@ fn check_last_node_serves(demo: &mut DemoCluster, front: &str) -> Vec<String> {
 /// Waits until the last requests are logged, and asserts that no log contains a ticket.
 fn assert_logs_omit(tickets: &[String], logs: &[PathBuf]) {
     let read = |path: &PathBuf| fs::read_to_string(path).expect("a log");
-    wait::until("the log tells of the session's address", TIMEOUT, || {
+    wait::until("the masked session URL is logged", TIMEOUT, || {
         let found = logs
             .iter()
             .any(|log| read(log).contains("/cas/v1/tickets/***"));

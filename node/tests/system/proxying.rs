@@ -37,13 +37,13 @@ impl TlsCallback {
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let config = ServerConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()
-            .expect("versions")
+            .expect("default TLS versions")
             .with_no_client_auth()
             .with_single_cert(
                 vec![certificate.expect("a certificate")],
                 key.expect("a key"),
             );
-        let config = Arc::new(config.expect("an identity"));
+        let config = Arc::new(config.expect("the key matches the certificate"));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = listener.local_addr().expect("an address").port();
         let requests: Arc<Mutex<Vec<String>>> = Arc::default();
@@ -51,7 +51,8 @@ impl TlsCallback {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let _ = stream.set_read_timeout(Some(TIMEOUT));
-                let session = ServerConnection::new(Arc::clone(&config)).expect("a session");
+                let session =
+                    ServerConnection::new(Arc::clone(&config)).expect("create a TLS connection");
                 let mut stream = StreamOwned::new(session, stream);
                 let mut head = [0; 8192];
                 // The read fails if a client does not trust the certificate.
@@ -61,7 +62,7 @@ impl TlsCallback {
                 let text = String::from_utf8_lossy(&head[..count]).into_owned();
                 received
                     .lock()
-                    .expect("no thread panics with it")
+                    .expect("the mutex is not poisoned")
                     .push(text);
                 let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
             }
@@ -74,7 +75,7 @@ impl TlsCallback {
 
     /// `pgtIou` and `pgtId` of the only request.
     fn delivered_pgt(&self) -> (String, String) {
-        let requests = self.requests.lock().expect("no thread panics with it");
+        let requests = self.requests.lock().expect("the mutex is not poisoned");
         assert_eq!(requests.len(), 1, "{requests:?}");
         let line = requests[0].lines().next().expect("a line");
         let parameter = |name: &str| {
@@ -94,9 +95,9 @@ fn fetch_service_response(demo: &DemoCluster, url: &str) -> Value {
 
 /// Starts a cluster that allows proxy callbacks with certificates from its own CA.
 fn start_demo() -> (DemoCluster, tempfile::TempDir) {
-    let definitions = tempfile::tempdir().expect("a folder");
+    let definitions = tempfile::tempdir().expect("create a folder");
     std::fs::write(definitions.path().join("Proxies-78.json"), PROXY_DEFINITION)
-        .expect("a definition");
+        .expect("write the definition");
     let services = definitions.path().to_str().expect("UTF-8").to_owned();
     let demo = DemoCluster::start_trusting_demo_ca(&["--services", &services]);
     (demo, definitions)
@@ -124,7 +125,7 @@ fn proxy_ticket_works_on_any_node_and_ends_with_session() {
     assert_eq!(success["proxyGrantingTicket"], json!(iou));
     assert!(
         !result.to_string().contains(&pgt),
-        "the callback alone is told"
+        "only the callback receives the PGT"
     );
 
     let result = fetch_service_response(&demo, &proxy_url(&second, &pgt));
@@ -156,7 +157,7 @@ fn proxy_ticket_works_on_any_node_and_ends_with_session() {
         let code = &result["authenticationFailure"]["code"];
         assert_eq!(code, "INVALID_TICKET", "{}: {result}", node.name);
     }
-    wait::until("the back end is told of the logout", TIMEOUT, || {
+    wait::until("the back end receives the logout request", TIMEOUT, || {
         (!back_end.requests("POST /inbox").is_empty()).then_some(())
     });
 }
@@ -210,7 +211,7 @@ fn phpcas_accepts_only_allowed_proxy() {
     let pgt = obtain_pgt(&demo, &callback);
     let other = "https://localhost:1/pgt";
     for (allowed, is_accepted) in [(callback.url.as_str(), true), (other, false)] {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("create a folder");
         let (_process, home) = start_page(&demo, "3.0", allowed, folder.path());
         let pt = proxy_ticket(&demo, &pgt, &home);
         let mut client = Visitor::new(&demo);
@@ -227,7 +228,10 @@ fn phpcas_accepts_only_allowed_proxy() {
         } else {
             assert_eq!(result["user"], Value::Null, "{}", response.body);
         }
-        assert_eq!(client.password_prompts, 0, "a program has no password");
+        assert_eq!(
+            client.password_prompts, 0,
+            "a proxy is never prompted for a password"
+        );
     }
 }
 
@@ -243,6 +247,6 @@ fn callback_with_untrusted_certificate_gets_no_pgt() {
     let result = fetch_service_response(&demo, &format!("{url}&pgtUrl={}", encode(&callback.url)));
     let code = &result["authenticationFailure"]["code"];
     assert_eq!(code, "INVALID_PROXY_CALLBACK", "{result}");
-    let requests = callback.requests.lock().expect("no thread panics with it");
+    let requests = callback.requests.lock().expect("the mutex is not poisoned");
     assert!(requests.is_empty(), "{requests:?}");
 }

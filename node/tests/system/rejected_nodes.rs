@@ -68,10 +68,16 @@ fn duplicate_node_name_is_refused_with_peer_address() {
     let demo = DemoCluster::start();
     let before: Vec<u32> = demo.cluster.nodes.iter().map(|n| n.pid).collect();
     let mut second = spawn_extra_node(&demo, 0, &[]);
-    let exit_status = wait::poll(TIMEOUT, || second.try_wait().expect("a child of ours"));
+    let exit_status = wait::poll(TIMEOUT, || {
+        second.try_wait().expect("poll the child process")
+    });
     let _ = second.kill();
-    let exit_status =
-        exit_status.unwrap_or_else(|| panic!("two nodes of one name:\n{}", extra_node_log(&demo)));
+    let exit_status = exit_status.unwrap_or_else(|| {
+        panic!(
+            "the duplicate node is still running:\n{}",
+            extra_node_log(&demo)
+        )
+    });
     assert_eq!(exit_status.code(), Some(1), "{}", extra_node_log(&demo));
     let config = fs::read_to_string(&demo.cluster.nodes[0].config).expect("a configuration");
     let table: toml::Table = config.parse().expect("the configuration is TOML");
@@ -84,7 +90,7 @@ fn duplicate_node_name_is_refused_with_peer_address() {
     for index in 0..before.len() {
         assert!(
             demo.is_ready(index),
-            "node {index} suffered from the second one"
+            "node {index} was disrupted by the duplicate node"
         );
     }
 }
@@ -113,9 +119,13 @@ fn node_of_another_cluster_is_refused_and_counted() {
     for index in 0..demo.cluster.nodes.len() {
         assert!(
             demo.is_ready(index),
-            "node {index} suffered from the foreign one"
+            "node {index} was disrupted by the foreign node"
         );
-        assert_eq!(members(index), before, "node {index} took it for a member");
+        assert_eq!(
+            members(index),
+            before,
+            "node {index} accepted it as a member"
+        );
     }
     let run = |command: &str| {
         let socket = other_cluster.folder().join("stranger.sock");
@@ -124,10 +134,10 @@ fn node_of_another_cluster_is_refused_and_counted() {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         (output.status.code(), text)
     };
-    wait::until("the foreign node says why it waits", TIMEOUT, || {
+    wait::until("the foreign node reports the refusal", TIMEOUT, || {
         run("status").1.contains("has refused it").then_some(())
     });
     assert_eq!(run("start-alone"), (Some(0), "ready\n".to_owned()));
-    foreign.kill().expect("the foreign node is ours");
-    foreign.wait().expect("and gone");
+    foreign.kill().expect("kill the foreign node");
+    foreign.wait().expect("wait for the foreign node");
 }

@@ -30,12 +30,12 @@ fn valid_definitions_are_loaded_and_invalid_ones_reported() {
     assert_eq!(
         refused.header("location"),
         "",
-        "a ticket for an application nobody knows"
+        "a ticket for an unregistered service"
     );
 
-    fs::write(folder.join("New-7001.json"), DEFINITION).expect("a writable folder");
+    fs::write(folder.join("New-7001.json"), DEFINITION).expect("write a file");
     for node in &cluster.nodes {
-        wait::until("the new application is known", TIMEOUT, || {
+        wait::until("the new service is registered", TIMEOUT, || {
             let response = user.get(&login_url(&node.url, NEW_SERVICE));
             response
                 .header("location")
@@ -44,7 +44,7 @@ fn valid_definitions_are_loaded_and_invalid_ones_reported() {
         });
     }
 
-    fs::write(folder.join("Broken-7002.json"), "{\n  \"serviceId\": \n").expect("writable");
+    fs::write(folder.join("Broken-7002.json"), "{\n  \"serviceId\": \n").expect("write a file");
     for index in 0..cluster.nodes.len() {
         wait::until("the broken definition is reported", TIMEOUT, || {
             (demo.metric(index, "castor_config_reload_success") == 0.0).then_some(())
@@ -61,12 +61,12 @@ fn valid_definitions_are_loaded_and_invalid_ones_reported() {
     assert_eq!(
         response.validation_result().as_ref(),
         Ok(&cluster.username),
-        "a broken definition costs another one"
+        "an invalid definition disabled another service"
     );
 
-    fs::remove_file(folder.join("Broken-7002.json")).expect("the file is there");
+    fs::remove_file(folder.join("Broken-7002.json")).expect("remove the file");
     for index in 0..cluster.nodes.len() {
-        wait::until("all is well again", TIMEOUT, || {
+        wait::until("the reload succeeds again", TIMEOUT, || {
             (demo.metric(index, "castor_config_reload_success") == 1.0).then_some(())
         });
     }

@@ -11,7 +11,7 @@ const APP: &str = "http://127.0.0.1:8001/shutdown";
 fn shut_down(demo: &DemoCluster) {
     let output = demo.admin(1, &["shutdown"]);
     assert!(output.status.success(), "{output:?}");
-    wait::until("all nodes end", READY_TIMEOUT, || {
+    wait::until("all nodes have exited", READY_TIMEOUT, || {
         (0..3).all(|node| demo.has_exited(node)).then_some(())
     });
 }
@@ -53,9 +53,9 @@ fn snapshot_restores_active_sessions_once() {
         active.next_ticket(&url, APP);
         assert!(
             attacker.get(&login_url(&url, APP)).is_login_form(),
-            "signed out is signed out"
+            "a logout must survive the restart"
         );
-        wait::until("the file is used up", READY_TIMEOUT, || {
+        wait::until("the restored snapshot is deleted", READY_TIMEOUT, || {
             let exists = ["", ".taken"].map(|suffix| state_file(&demo, node, suffix).exists());
             (exists == [false, false]).then_some(())
         });
@@ -73,7 +73,7 @@ fn snapshot_restores_active_sessions_once() {
     let text = fs::read_to_string(config).expect("the configuration");
     let short_wait = text.replace("snapshot_wait = \"1m\"", "snapshot_wait = \"2s\"");
     assert_ne!(short_wait, text);
-    fs::write(config, short_wait).expect("another configuration");
+    fs::write(config, short_wait).expect("write the configuration");
     start(&mut demo, &[0]);
     let url = demo.cluster.nodes[0].url.clone();
     assert!(active.get(&login_url(&url, APP)).is_login_form());
@@ -81,7 +81,7 @@ fn snapshot_restores_active_sessions_once() {
     active.log_in(&demo.cluster, &url, APP);
     start(&mut demo, &[1, 2]);
     for node in [1, 2] {
-        wait::until("the file is set aside", READY_TIMEOUT, || {
+        wait::until("the snapshot is renamed to .unused", READY_TIMEOUT, || {
             state_file(&demo, node, ".unused").exists().then_some(())
         });
         active.next_ticket(&demo.cluster.nodes[node].url, APP);

@@ -58,11 +58,11 @@ fn wrong_password_creates_no_session() {
     );
     assert!(
         !user.cookies.contains_key("TGC"),
-        "a cookie for a wrong password"
+        "a wrong password set a session cookie"
     );
     assert!(
         !response.body.contains(&cluster.wrong_password),
-        "the page repeats the password"
+        "the page echoes the password"
     );
     assert!(
         user.get(&login_url(&cluster.front, FIRST_SERVICE))

@@ -23,7 +23,7 @@ const FRONT_CHANNEL_SERVICE: &str = r#"{"@class": "org.apereo.cas.services.CasRe
 fn logout_requests(listener: &LogoutListener) -> Vec<String> {
     let requests = listener.requests("POST ");
     let requests = requests.iter().map(|(text, reads)| {
-        assert_eq!(*reads, 1, "head and body arrive at once: {text}");
+        assert_eq!(*reads, 1, "head and body must arrive in one read: {text}");
         let (_, body) = text.split_once("\r\n\r\n").expect("a whole request");
         assert!(body.len() <= 1023, "{} bytes", body.len());
         let value = body.strip_prefix("logoutRequest=").expect("the parameter");
@@ -36,9 +36,11 @@ fn logout_requests(listener: &LogoutListener) -> Vec<String> {
 /// Starts a cluster and waits for the two logout requests that the demo's own startup logins cause.
 fn start_settled() -> DemoCluster {
     let demo = DemoCluster::start();
-    wait::until("the demo's own logouts are told", TIMEOUT, || {
-        (notified_count(&demo, 0..3) == 2.0).then_some(())
-    });
+    wait::until(
+        "the demo's own logout requests are delivered",
+        TIMEOUT,
+        || (notified_count(&demo, 0..3) == 2.0).then_some(()),
+    );
     demo
 }
 
@@ -66,7 +68,7 @@ fn services_are_notified_after_logout_or_operator_action() {
     let ticket = user.log_in(cluster, &cluster.front, &service);
     let page = user.get(&format!("{}/logout", cluster.front));
     assert_eq!(page.status, 200);
-    wait::until("the application is told", TIMEOUT, || {
+    wait::until("the service is notified", TIMEOUT, || {
         (logout_requests(&listener).len() == 1).then_some(())
     });
     assert!(names_ticket(&logout_requests(&listener)[0], &ticket));
@@ -74,11 +76,11 @@ fn services_are_notified_after_logout_or_operator_action() {
     let second = user.log_in(cluster, &cluster.front, &service);
     let ended = demo.admin(1, &["sessions", "end", "--user", &cluster.username]);
     assert!(ended.status.success(), "{ended:?}");
-    wait::until("the application is told", TIMEOUT, || {
+    wait::until("the service is notified", TIMEOUT, || {
         (logout_requests(&listener).len() == 2).then_some(())
     });
     assert!(names_ticket(&logout_requests(&listener)[1], &second));
-    wait::until("both are counted", TIMEOUT, || {
+    wait::until("both requests are counted", TIMEOUT, || {
         (notified_count(&demo, 0..3) - before == 2.0).then_some(())
     });
 }
@@ -95,7 +97,7 @@ fn survivor_takes_over_from_killed_logout_owner() {
     assert_eq!(page.status, 200);
     demo.kill(0);
     listener.listen();
-    wait::until("a survivor tells", TIMEOUT, || {
+    wait::until("a surviving node notifies the service", TIMEOUT, || {
         (!logout_requests(&listener).is_empty()).then_some(())
     });
     assert!(names_ticket(&logout_requests(&listener)[0], &ticket));
@@ -104,8 +106,8 @@ fn survivor_takes_over_from_killed_logout_owner() {
             .map(|node| demo.metric_with_label(node, "castor_slo_sessions_total", "taken_over"))
             .sum()
     };
-    assert_eq!(takeovers(), 1.0, "one survivor, not both");
-    wait::until("it is counted", TIMEOUT, || {
+    assert_eq!(takeovers(), 1.0, "exactly one survivor takes over");
+    wait::until("the request is counted", TIMEOUT, || {
         (notified_count(&demo, 1..3) - before == 1.0).then_some(())
     });
     assert_eq!(logout_requests(&listener).len(), 1);
@@ -113,9 +115,9 @@ fn survivor_takes_over_from_killed_logout_owner() {
 
 #[test]
 fn front_channel_logout_works_with_and_without_scripts() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     std::fs::write(folder.path().join("Front-77.json"), FRONT_CHANNEL_SERVICE)
-        .expect("a definition");
+        .expect("write the definition");
     let listener = LogoutListener::start();
     let next = listener.url("/bye");
     let redirect = format!("logout.redirect_url={next}");
@@ -133,14 +135,14 @@ fn front_channel_logout_works_with_and_without_scripts() {
         browser.type_into("input[name=username]", &cluster.username);
         browser.type_into("input[name=password]", &cluster.password);
         browser.click("button[type=submit]");
-        let login_request = wait::until("signed in", TIMEOUT, || {
+        let login_request = wait::until("logged in", TIMEOUT, || {
             let requests = listener.requests(&format!("GET {path}?ticket="));
             requests.into_iter().next()
         });
         let (_, rest) = login_request.0.split_once("ticket=").expect("a ticket");
-        let ticket = rest.split(' ').next().expect("a word");
+        let ticket = rest.split(' ').next().expect("a ticket");
         browser.navigate(&format!("{}/logout", cluster.front));
-        let (received, _) = wait::until("the browser tells", TIMEOUT, || {
+        let (received, _) = wait::until("the browser delivers the logout request", TIMEOUT, || {
             let head = format!("GET {path}?callback=castor&logoutRequest=");
             listener.requests(&head).into_iter().next()
         });
@@ -150,7 +152,7 @@ fn front_channel_logout_works_with_and_without_scripts() {
         let encoded = percent_decode_str(encoded).decode_utf8_lossy().into_owned();
         let request = inflate(&encoded);
         assert!(names_ticket(&request, ticket), "{request}");
-        wait::until("the browser goes on", TIMEOUT, || {
+        wait::until("the browser follows the redirect", TIMEOUT, || {
             browser.url().starts_with(&next).then_some(())
         });
         let messages = browser.console_messages();

@@ -33,7 +33,7 @@ fn concurrent_validations_on_all_nodes_succeed_once() {
             let threads: Vec<_> = threads.collect();
             threads
                 .into_iter()
-                .map(|thread| thread.join().expect("an answer"))
+                .map(|thread| thread.join().expect("a response"))
                 .collect()
         });
         let accepted = results.iter().filter(|v| v.is_ok()).count();
@@ -42,7 +42,7 @@ fn concurrent_validations_on_all_nodes_succeed_once() {
     for index in 0..cluster.nodes.len() {
         assert!(
             demo.metric(index, "castor_claims_total") > 0.0,
-            "node {index} counts no claim"
+            "node {index} recorded no claim"
         );
         assert_eq!(
             demo.metric(index, "castor_claim_decided_conflict_total"),
@@ -62,13 +62,13 @@ fn client_request_id_is_ignored_behind_proxy() {
     let validate = || {
         demo.client()
             .get_with_headers(&url, &forged)
-            .expect("an answer")
+            .expect("a response")
             .validation_result()
     };
     assert_eq!(validate().as_ref(), Ok(&cluster.username));
     assert_eq!(
         validate(),
         Err("INVALID_TICKET".to_owned()),
-        "the forged id was believed"
+        "the forged id was trusted"
     );
 }

@@ -14,9 +14,9 @@ fn write_modified_config(demo: &DemoCluster, change: impl Fn(&str) -> String) ->
     let original = &demo.cluster.nodes[0].config;
     let text = fs::read_to_string(original).expect("the node's configuration");
     let modified = change(&text);
-    assert_ne!(text, modified, "the change changed nothing");
+    assert_ne!(text, modified, "the configuration was not modified");
     let path = original.with_file_name("changed.toml");
-    fs::write(&path, modified).expect("a writable folder");
+    fs::write(&path, modified).expect("write a file");
     path
 }
 
@@ -115,7 +115,7 @@ fn port_in_use_is_reported() {
     let mut demo = DemoCluster::start();
     demo.interrupt();
     let occupied = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = occupied.local_addr().expect("its address");
+    let address = occupied.local_addr().expect("a local address");
     let output = castor()
         .args(["serve", "--config"])
         .arg(&demo.cluster.nodes[0].config)

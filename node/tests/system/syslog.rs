@@ -78,7 +78,7 @@ fn read_events(file: &Path) -> Vec<String> {
 
 #[test]
 fn rsyslogd_receives_every_event_by_socket_and_udp() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let [port, udp] = free_ports();
     let config = format!(
@@ -91,7 +91,7 @@ fn rsyslogd_receives_every_event_by_socket_and_udp() {
         path("log"),
         path("events"),
     );
-    fs::write(path("rsyslog.conf"), config).expect("a writable folder");
+    fs::write(path("rsyslog.conf"), config).expect("write a file");
     let mut command = Command::new("/usr/sbin/rsyslogd");
     command.args(["-n", "-i", &path("pid"), "-f", &path("rsyslog.conf")]);
     let _process = ExternalProcess::start(&command, folder.path(), port);
@@ -122,7 +122,7 @@ fn start_tls_collector(folder: &Path, demo: &DemoCluster, port: u16) -> External
         web.join("front.key").display(),
         path("events"),
     );
-    fs::write(path("rsyslog.conf"), config).expect("a writable folder");
+    fs::write(path("rsyslog.conf"), config).expect("write a file");
     let mut command = Command::new("/usr/sbin/rsyslogd");
     command.args(["-n", "-i", &path("pid"), "-f", &path("rsyslog.conf")]);
     ExternalProcess::start(&command, folder, port)
@@ -130,7 +130,7 @@ fn start_tls_collector(folder: &Path, demo: &DemoCluster, port: u16) -> External
 
 #[test]
 fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let demo = DemoCluster::start_with(&["--nodes", "1"]);
     let [port] = free_ports();
     let node = &demo.cluster.nodes[0];
@@ -145,7 +145,7 @@ fn no_event_is_lost_across_output_reload_and_rsyslogd_restarts() {
     let url = login_url(&node.url, "http://unknown.example.org/");
     let mut user = demo.client();
     // The collector is not running yet.
-    wait::until("events wait for their collector", TIMEOUT, || {
+    wait::until("events are queued", TIMEOUT, || {
         user.get(&url);
         (demo.metric(0, "castor_audit_waiting") > 0.5).then_some(())
     });
@@ -201,7 +201,7 @@ impl Journal {
         let entries = text.lines().map(|line| {
             let entry: Value = serde_json::from_str(line).expect("JSON");
             assert_eq!(entry["SYSLOG_FACILITY"], "10", "{entry}");
-            entry["MESSAGE"].as_str().expect("a text").to_owned()
+            entry["MESSAGE"].as_str().expect("a string").to_owned()
         });
         entries.collect()
     }
@@ -220,7 +220,7 @@ impl Drop for Journal {
 #[test]
 fn journald_reads_every_event() {
     let journal = Journal(format!("castor-test-{}", std::process::id()));
-    let logs = tempfile::tempdir().expect("a folder");
+    let logs = tempfile::tempdir().expect("create a folder");
     let socket = journal.folder().join("dev-log");
     let mut command = Command::new("/lib/systemd/systemd-journald");
     command.arg(&journal.0);

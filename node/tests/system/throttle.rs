@@ -58,13 +58,22 @@ fn failures_add_up_across_nodes_and_operator_clears_them() {
     for node in 0..3 {
         wait_for(&demo, node, (3, true));
         let refused = attempt(&demo, node, CLIENT_ADDRESS, true);
-        assert_eq!(refused.status, 423, "the right password, too");
+        assert_eq!(
+            refused.status, 423,
+            "even the correct password is throttled"
+        );
         assert!(!refused.header("retry-after").is_empty());
-        assert!(refused.body.contains("type=\"password\""), "the form again");
+        assert!(
+            refused.body.contains("type=\"password\""),
+            "the form is shown again"
+        );
         let metric = "castor_authn_throttled_total";
         assert!(demo.metric_with_label(node, metric, "by=\"user\"") >= 1.0);
         let owner = attempt(&demo, node, OTHER_ADDRESS, true);
-        assert_eq!(owner.status, 302, "the owner, from another address");
+        assert_eq!(
+            owner.status, 302,
+            "the user can log in from another address"
+        );
     }
     let plain = demo.admin(0, &["throttle", "list"]);
     let plain = String::from_utf8_lossy(&plain.stdout).into_owned();

@@ -11,7 +11,7 @@ const APP: &str = "http://127.0.0.1:8001/voters";
 
 fn doctor(demo: &DemoCluster) -> String {
     let output = demo.admin(0, &["doctor"]);
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("valid UTF-8")
 }
 
 fn set_target(demo: &DemoCluster, node: usize, voters: &[&str]) {
@@ -37,9 +37,14 @@ fn voter_change_follows_configuration_and_keeps_used_codes() {
         });
         (1..3).for_each(|node| set_target(&demo, node, target));
         for node in 0..3 {
-            wait::until("the new list", Duration::from_secs(30), || {
-                (demo.status(node)["voters"]["names"] == serde_json::json!(target)).then_some(())
-            });
+            wait::until(
+                "the new voter list is in effect",
+                Duration::from_secs(30),
+                || {
+                    (demo.status(node)["voters"]["names"] == serde_json::json!(target))
+                        .then_some(())
+                },
+            );
         }
         assert_eq!(codes::log_in(&demo, 1, step).status, 401);
     }
@@ -58,11 +63,15 @@ fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
     demo.kill(1);
     demo.kill(2);
 
-    wait::until("doctor says what to do", Duration::from_secs(30), || {
-        doctor(&demo)
-            .contains("castor voters recover")
-            .then_some(())
-    });
+    wait::until(
+        "doctor recommends a recovery",
+        Duration::from_secs(30),
+        || {
+            doctor(&demo)
+                .contains("castor voters recover")
+                .then_some(())
+        },
+    );
     let refused = codes::log_in(&demo, 0, codes::current_step());
     assert_eq!(refused.status, 503, "{}", refused.body);
 
@@ -85,7 +94,7 @@ fn last_voter_recovers_as_doctor_advises_and_keeps_sessions() {
     assert_eq!(
         demo.status(0)["voters"]["epoch"],
         0,
-        "a file alone changes nothing"
+        "without a quorum, the configuration cannot change the voters"
     );
     assert!(demo.admin(0, &["voters", "recover"]).status.success());
     assert!(!demo.admin(0, &["voters", "recover"]).status.success());

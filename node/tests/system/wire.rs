@@ -35,12 +35,12 @@ fn cluster_traffic_contains_no_plaintext() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     socket
         .send_to(marker, ("127.0.0.1", ports[0]))
-        .expect("a packet to ourselves");
+        .expect("send the marker");
     let packets = capture.stop();
 
     assert!(
         any_contains(&packets, marker),
-        "the capture saw not even our own packet"
+        "the capture missed the marker packet"
     );
     let bytes: usize = packets.iter().map(Vec::len).sum();
     assert!(
@@ -69,7 +69,7 @@ fn cluster_traffic_contains_no_plaintext() {
     for secret in secrets {
         assert!(
             !any_contains(&packets, secret.as_bytes()),
-            "{secret:?} is on the wire in clear"
+            "{secret:?} was sent in plaintext"
         );
     }
 }
@@ -95,16 +95,20 @@ fn junk_packets_are_rejected_without_effect() {
             let packet = [&long_header, &short_header, &junk][round % 3];
             socket
                 .send_to(packet, ("127.0.0.1", *port))
-                .expect("a packet to a node");
+                .expect("send a packet");
         }
     }
     for index in nodes {
-        wait::until("what was refused is counted", TIMEOUT, || {
+        wait::until("the rejected packets are counted", TIMEOUT, || {
             (rejected(index) > before[index]).then_some(())
         });
     }
     for (index, node) in cluster.nodes.iter().enumerate() {
-        assert!(demo.is_ready(index), "{} after junk", node.name);
+        assert!(
+            demo.is_ready(index),
+            "{} is not ready after the junk packets",
+            node.name
+        );
         let ticket = user.next_ticket(&node.url, APP);
         let response = demo
             .client()

@@ -77,7 +77,9 @@ fn find_cycles(root: &str, mut imports: ImportGraph) -> Vec<String> {
     }
     let cyclic = imports.iter();
     cyclic
-        .map(|(module, targets)| format!("{root}{module}: comes back to itself by {targets:?}"))
+        .map(|(module, targets)| {
+            format!("{root}{module}: reaches an import cycle through {targets:?}")
+        })
         .collect()
 }
 

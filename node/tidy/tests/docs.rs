@@ -106,15 +106,15 @@ fn check_target(repository: &Repository, page: &SourceFile, target: &str) -> Res
         resolve(&page.path, path)
     };
     if !repository.exists(&destination) {
-        return Err("not there".to_owned());
+        return Err("does not exist".to_owned());
     }
     if anchor.is_empty() {
         return Ok(());
     }
     match repository.get(&destination) {
         Some(file) if file.text.lines().filter_map(slug).any(|s| s == anchor) => Ok(()),
-        Some(_) => Err(format!("no heading makes #{anchor}")),
-        None => Err("an anchor needs a page".to_owned()),
+        Some(_) => Err(format!("no heading has the anchor #{anchor}")),
+        None => Err("has an anchor, but is not a page".to_owned()),
     }
 }
 
@@ -152,7 +152,10 @@ pub(crate) fn check_decisions(repository: &Repository) -> Vec<String> {
             }
         }
     }
-    assert!(records.len() > 1, "no decision beside the template");
+    assert!(
+        records.len() > 1,
+        "no decision records found other than the template"
+    );
     findings
 }
 
@@ -175,7 +178,7 @@ pub(crate) fn check_monitoring(repository: &Repository) -> Vec<String> {
     }
     assert!(count > 0, "monitoring/ names no metric");
     // Runbook links are relative to the repository root, like those in the README.
-    let readme = repository.get("README.md").expect("the first page");
+    let readme = repository.get("README.md").expect("README.md exists");
     let lines = files.iter().flat_map(|file| file.text.lines());
     let runbooks: Vec<&str> = lines
         .filter_map(|line| Some(line.split_once("runbook_url: ")?.1))

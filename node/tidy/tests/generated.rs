@@ -95,7 +95,9 @@ fn alert_parts(rules: &str) -> GeneratedParts {
 }
 
 fn doctor_code_parts(source: &str) -> GeneratedParts {
-    let (_, list) = source.split_once("const CODES").expect("the codes");
+    let (_, list) = source
+        .split_once("const CODES")
+        .expect("codes.rs defines CODES");
     let findings = render_sections(list, "//", |line| {
         line.strip_prefix('"')?.strip_suffix("\",")
     });
@@ -104,7 +106,9 @@ fn doctor_code_parts(source: &str) -> GeneratedParts {
 
 /// In `actions!`, a `//` comment begins a part, and the doc comment of an action is its row.
 fn audit_action_parts(source: &str) -> GeneratedParts {
-    let (_, list) = source.split_once("\nactions! {\n").expect("the actions");
+    let (_, list) = source
+        .split_once("\nactions! {\n")
+        .expect("the audit crate invokes actions!");
     let mut parts = GeneratedParts::new();
     let (mut part, mut meaning) = ("", String::new());
     for line in list.lines().take_while(|line| *line != "}").map(str::trim) {
@@ -135,7 +139,7 @@ fn log_message_parts(repository: &Repository) -> GeneratedParts {
             let mut texts = string_literals(&after[first.len()..]).map(|(_, text)| text);
             let message = texts
                 .find(|text| text.trim().contains(' '))
-                .expect("a message");
+                .expect("a log message follows the comment");
             let (messages, explanation) = rows.entry(row.trim().to_owned()).or_default();
             let message = format_as_code(&message);
             if !messages.contains(&message) {
@@ -148,7 +152,9 @@ fn log_message_parts(repository: &Repository) -> GeneratedParts {
     for (name, (messages, cells)) in rows {
         let is_explained = cells.matches(" | ").count() == 1;
         assert!(is_explained, "{name} needs one cause and one remedy");
-        let (part, _) = name.split_once('/').expect("PART/ROW");
+        let (part, _) = name
+            .split_once('/')
+            .expect("the name has the form PART/ROW");
         let row = format!("| {} | {cells} |", messages.join(", "));
         add_row(&mut parts, part, "| message | cause | remedy |", &row);
     }

@@ -195,7 +195,7 @@ fn check_manifest(file: &SourceFile) -> Vec<String> {
     };
     let Some(allowed) = allowed_dependencies(name) else {
         return vec![format!(
-            "{}: {name} has no place in node/tidy/tests/layers.rs",
+            "{}: {name} is not listed in node/tidy/tests/layers.rs",
             file.path
         )];
     };
@@ -206,22 +206,22 @@ fn check_manifest(file: &SourceFile) -> Vec<String> {
         };
         let shipped = section == "dependencies";
         if dependency.starts_with("castor-") && !allowed.contains(&dependency) {
-            report("this layer may not see it");
+            report("not allowed in this layer");
         }
         let owners = RESTRICTED_DEPENDENCIES
             .iter()
             .find(|(owned, _)| *owned == dependency);
         if owners.is_some_and(|(_, owners)| !owners.contains(&name)) {
-            report("other crates own it");
+            report("restricted to other crates");
         }
         if dependency == "bincode" && shipped {
-            report("an oracle for tests, not to be shipped");
+            report("allowed only in tests, as a reference implementation");
         }
         if name == "castor-proto" && shipped && NOT_IN_PROTO.contains(&dependency) {
-            report("the wire format has no runtime, clock or chance of its own");
+            report("the wire format must not depend on a runtime, a clock or randomness");
         }
         if name == "castor-engine" && shipped && NOT_IN_ENGINE.contains(&dependency) {
-            report("the engine has no network, clock or chance of its own");
+            report("the engine must not depend on the network, a clock or randomness");
         }
         if value.get("workspace").and_then(Value::as_bool) != Some(true) {
             report("take the version from [workspace.dependencies]");

@@ -24,10 +24,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
         if lines > limit {
             findings.push(format!("{}: {lines} lines, at most {limit}", file.path));
         } else if production && lines > WARN_FILE_LINES {
-            eprintln!(
-                "{}: {lines} lines; would two subjects be clearer?",
-                file.path
-            );
+            eprintln!("{}: {lines} lines; consider splitting it", file.path);
         }
         let tests_from = if production { lines } else { 0 };
         for (name, line, length) in measure_functions(&file.text) {

@@ -67,19 +67,19 @@ fn only_sources_and_codecs_create_users() {
 #[test]
 fn module_imports_have_no_cycles() {
     let repository = Repository::open();
-    assert_no_findings("circles", &cycles::check(&repository));
+    assert_no_findings("import cycles", &cycles::check(&repository));
 }
 
 #[test]
 fn modules_import_only_lower_layers() {
     let repository = Repository::open();
-    assert_no_findings("rooms", &module_layers::check(&repository));
+    assert_no_findings("module layers", &module_layers::check(&repository));
 }
 
 #[test]
 fn no_unfinished_markers_or_local_paths() {
     let repository = Repository::open();
-    assert_no_findings("words", &words::check(&repository));
+    assert_no_findings("forbidden text", &words::check(&repository));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Extracts the metrics from their declarations in the source, where the help text directly follows
 //! the name.
 //!
-//! A running node would omit the metrics of unused features. `node/tests/node` checks the result
-//! against one.
+//! A running node would omit the metrics of unused features. `node/tests/node` compares the result
+//! with the metrics of a running node.
 
 use std::collections::BTreeMap;
 

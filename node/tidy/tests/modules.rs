@@ -8,7 +8,8 @@ use crate::source::{BlankMode, Repository, SourceFile, blank, line_of, words};
 pub(crate) fn check_headers(repository: &Repository) -> Vec<String> {
     let missing = |file: &&&SourceFile| !file.text.starts_with("//! ");
     let rust = repository.rust_files();
-    let name = |file: &&SourceFile| format!("{}:1: starts without a `//!` purpose", file.path);
+    let name =
+        |file: &&SourceFile| format!("{}:1: does not start with a `//!` module doc", file.path);
     rust.iter().filter(missing).map(name).collect()
 }
 
@@ -42,7 +43,10 @@ pub(crate) fn check_reachable(repository: &Repository) -> Vec<String> {
     }
     for file in repository.rust_files() {
         if !reached.contains(&file.path) {
-            findings.push(format!("{}: no `mod` leads to this file", file.path));
+            findings.push(format!(
+                "{}: no `mod` declaration refers to this file",
+                file.path
+            ));
         }
     }
     findings
@@ -89,7 +93,7 @@ fn resolve_relative(from: &str, to: &str) -> Result<String, String> {
     parts.pop();
     for part in to.split('/') {
         match part {
-            ".." => drop(parts.pop().ok_or("leads out of the repository")?),
+            ".." => drop(parts.pop().ok_or("the path is outside the repository")?),
             part => parts.push(part),
         }
     }
@@ -108,7 +112,7 @@ fn locate_module(repository: &Repository, file: &SourceFile, name: &str) -> Resu
             Ok(tests)
         } else {
             Err(format!(
-                "a file with modules is called {stem}/mod.rs here, not {last}"
+                "a file with submodules must be named {stem}/mod.rs, not {last}"
             ))
         };
     }
@@ -117,8 +121,10 @@ fn locate_module(repository: &Repository, file: &SourceFile, name: &str) -> Resu
     match (repository.get(&leaf), repository.get(&directory)) {
         (Some(_), None) => Ok(leaf),
         (None, Some(_)) => Ok(directory),
-        (Some(_), Some(_)) => Err("both forms are there".to_owned()),
-        (None, None) => Err(format!("neither {leaf} nor {directory} is there")),
+        (Some(_), Some(_)) => {
+            Err("exists both as a file and as a directory with mod.rs".to_owned())
+        }
+        (None, None) => Err(format!("neither {leaf} nor {directory} exists")),
     }
 }
 

@@ -57,7 +57,7 @@ impl Repository {
         files.sort_by(|a, b| a.path.cmp(&b.path));
         assert!(
             files.iter().any(|f| f.path == "node/tidy/tests/source.rs"),
-            "the walk did not even find this file"
+            "the directory walk must find this file"
         );
         Self { root, files }
     }
@@ -65,7 +65,7 @@ impl Repository {
     /// Returns the files that match `predicate`. Panics if there are none.
     pub(crate) fn files(&self, predicate: impl Fn(&SourceFile) -> bool) -> Vec<&SourceFile> {
         let matching: Vec<&SourceFile> = self.files.iter().filter(|f| predicate(f)).collect();
-        assert!(!matching.is_empty(), "this check found no file to look at");
+        assert!(!matching.is_empty(), "no file matches this check");
         matching
     }
 

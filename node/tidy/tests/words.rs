@@ -32,11 +32,11 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
             }
             for word in LOCAL_PATH_PREFIXES {
                 if contains_absolute_path(line, word) {
-                    report(&format!("a path of one machine: {word}"));
+                    report(&format!("machine-specific path: {word}"));
                 }
             }
             if line.contains("#[allow(") && !line.contains("reason") {
-                report("an exception is #[expect(lint, reason = \"…\")]");
+                report("a lint exception needs a reason: #[expect(lint, reason = \"…\")]");
             }
         }
     }

@@ -12,9 +12,9 @@ use crate::exchange::{UpstreamError, UpstreamErrorKind};
 use crate::lock;
 
 const TTL: Duration = Duration::from_secs(3600);
-/// The minimum time after a failure, and between two fetches for unknown keys.
+/// The minimum delay before retrying a failed fetch, and between two fetches for unknown keys.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The minimum time after a failure while the cache is empty.
+/// The minimum delay before retrying a failed fetch while the cache is empty.
 const EMPTY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How recent the cached value has to be.
@@ -158,7 +158,11 @@ mod tests {
             result.ok().map(|value| *value)
         };
         assert_eq!(get(Freshness::Any, false).await, None);
-        assert_eq!(get(Freshness::Any, true).await, None, "too soon");
+        assert_eq!(
+            get(Freshness::Any, true).await,
+            None,
+            "no retry before the interval has elapsed"
+        );
         tokio::time::advance(EMPTY_RETRY_INTERVAL).await;
         assert_eq!(get(Freshness::Any, true).await, Some(2));
         for _ in 0..1000 {
@@ -166,7 +170,11 @@ mod tests {
         }
         assert!(!cache.is_due());
         tokio::time::advance(TTL).await;
-        assert_eq!(get(Freshness::Any, true).await, Some(3), "nobody waits");
+        assert_eq!(
+            get(Freshness::Any, true).await,
+            Some(3),
+            "a stale value is returned without a fetch"
+        );
         assert_eq!(get(Freshness::Current, false).await, Some(3));
         assert!(cache.last_error().is_some() && !cache.is_due());
         tokio::time::advance(RETRY_INTERVAL).await;

@@ -97,8 +97,8 @@ impl CasUpstream {
             .into()
     }
 
-    /// CAS logout requests are unsigned. They rely on the ticket, which only the parties to the
-    /// login know.
+    /// Parses a CAS logout request. It is unsigned, and is authenticated by the service ticket,
+    /// which only the parties to the login know.
     pub(crate) fn handle_logout_request(
         provider: &UpstreamProvider,
         message: &CallbackMessage<'_>,

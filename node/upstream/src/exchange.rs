@@ -50,7 +50,7 @@ impl From<String> for BrowserMessage {
     }
 }
 
-/// A request that has arrived at an IdP's callback URL.
+/// A request that has arrived at Castor's callback URL for an IdP.
 #[derive(Clone, Copy)]
 pub struct CallbackMessage<'a> {
     /// The parameters of the query and of the form.
@@ -80,7 +80,7 @@ impl<'a> CallbackMessage<'a> {
     }
 }
 
-/// The verified statements of an IdP about a user.
+/// The verified claims that an IdP makes about a user.
 #[derive(Clone, Default)]
 pub struct UpstreamClaims {
     /// The claims or attributes.

@@ -140,14 +140,14 @@ impl<'a> UpstreamContext<'a> {
         }
     }
 
-    /// Like `fetch_text`, and parses the body as JSON.
+    /// Like `fetch_text`, but parses the body as JSON.
     pub(crate) async fn fetch_json<T: serde::de::DeserializeOwned>(
         &self,
         label: &str,
         request: IdpHttpRequest<'_>,
     ) -> Result<T, UpstreamError> {
         let text = self.fetch_text(label, request).await?;
-        // The parser's error could quote part of a token.
+        // Discard the parser's error, which could quote part of a token.
         serde_json::from_str(&text)
             .map_err(|_| invalid(format!("{label}: the response is not the expected JSON")))
     }

@@ -22,7 +22,7 @@ use crate::provider::UpstreamProvider;
 /// A user from an external IdP who may log in.
 #[derive(Debug, Clone)]
 pub struct UpstreamUser {
-    /// For a user without a local account, the handler is [`UPSTREAM_HANDLER`].
+    /// The account. For a user without a local one, the handler is [`UPSTREAM_HANDLER`].
     pub account: ActiveAccount,
     /// The attributes that came from the provider.
     pub idp_attributes: Attributes,

@@ -251,7 +251,8 @@ impl Upstreams {
     }
 }
 
-/// Ignores poisoning, because the protected values are never left partially updated.
+/// Locks the mutex and ignores poisoning, because the protected values are never left partially
+/// updated.
 fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }

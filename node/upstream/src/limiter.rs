@@ -103,7 +103,10 @@ mod tests {
             started,
             PRESSURE_THRESHOLD - MAX_PER_ADDRESS + 20 * MAX_PER_ADDRESS_UNDER_PRESSURE
         );
-        assert!(limiter.try_acquire(address(50, 1), 100), "somebody else");
+        assert!(
+            limiter.try_acquire(address(50, 1), 100),
+            "an unrelated network can still start a login"
+        );
         let shared = (0..MAX_TOTAL)
             .filter(|_| limiter.try_acquire(None, 100))
             .count();

@@ -67,7 +67,8 @@ pub(crate) fn authorization_code<'a>(
             UpstreamErrorKind::StateLost
         }
         "temporarily_unavailable" | "server_error" => UpstreamErrorKind::Unreachable,
-        // Providers use the same error for a user whom they deny, but then add a description.
+        // Providers also send this error when they deny a user, but in that case they add a
+        // description.
         "access_denied" if description == error => UpstreamErrorKind::Cancelled,
         _ if [error, description]
             .into_iter()
@@ -330,7 +331,7 @@ impl OidcUpstream {
                 .await?;
             return Ok(signed.as_map().clone());
         }
-        // The parser's error could quote a claim.
+        // Discard the parser's error, which could quote a claim.
         serde_json::from_str(&text)
             .map_err(|_| invalid("userinfo: the response is not the expected JSON"))
     }
@@ -402,8 +403,8 @@ impl OidcUpstream {
                     None => provider.alias(&["sub", text("sub")?.unwrap_or_default()]),
                 }
             }
-            // Front-channel requests are unsigned. They rely on the session id, which only the
-            // parties to the session know.
+            // Front-channel requests are unsigned. They are authenticated by the session id, which
+            // only the parties to the session know.
             (None, Some(sid)) => provider.alias(&["sid", sid]),
             (None, None) => return Err(invalid("the request names no session")),
         };

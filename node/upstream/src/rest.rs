@@ -71,7 +71,7 @@ impl RestAuthenticator {
             purpose: CallPurpose::Password,
             target: self.target.clone(),
             scope: NetworkScope::AllowPrivate,
-            // The configuration allows plain HTTP only to this host.
+            // The configuration allows plain HTTP only to localhost.
             allow_http: true,
             body: Some(PostBody::form("")),
             max_response_bytes: MAX_RESPONSE_BYTES,
@@ -116,8 +116,8 @@ impl Authenticator for RestAuthenticator {
     }
 }
 
-/// A service may report the state of an account without checking the password, so such responses
-/// are treated as failed logins.
+/// Maps the response to an outcome. A service may report the state of an account without checking
+/// the password, so such responses are treated as failed logins.
 fn parse_verdict(response: &OutboundResponse) -> Result<HandlerOutcome, RestAuthError> {
     Ok(HandlerOutcome::Rejected(match response.status.as_u16() {
         200 => {
@@ -133,11 +133,13 @@ fn parse_verdict(response: &OutboundResponse) -> Result<HandlerOutcome, RestAuth
     }))
 }
 
-/// Returns `None` if any part is malformed, because an access rule may depend on that part.
+/// Parses the user in a response. Returns `None` if any part is malformed, because an access rule
+/// may depend on that part.
 fn parse_user(body: &[u8]) -> Option<HandlerOutcome> {
     let user: Value = serde_json::from_slice(body).ok()?;
     let id = match user.get("id")? {
-        // A larger number has lost digits, and may equal another user's.
+        // A number that does not fit into `u64` has lost precision, and may equal another user's
+        // id.
         Value::Number(number) => number.as_u64()?.to_string(),
         other => other.as_str()?.to_owned(),
     };
@@ -183,7 +185,7 @@ pub(crate) fn parse_values(values: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// Jackson writes a list as `["java.util.ArrayList", [...]]`.
+/// Strips the Java type from a value. Jackson writes a list as `["java.util.ArrayList", [...]]`.
 fn without_java_type(value: &Value) -> &Value {
     match value.as_array().map(Vec::as_slice) {
         Some([Value::String(class), inner]) if class.starts_with("java.") => inner,

@@ -198,8 +198,9 @@ impl UserAttributes {
         self.origins.retain(|(_, other)| *other != origin);
     }
 
-    /// The account takes precedence if it has gained an attribute that came from the IdP or the hook. The origin stays, so that
-    /// a user name derived from the attribute does not change within a grant.
+    /// Replaces the account's attributes with `current`. The account takes precedence if it has
+    /// gained an attribute that came from the IdP or the hook. The origin stays, so that a user
+    /// name derived from the attribute does not change within a grant.
     pub(crate) fn refresh(&mut self, mut current: Self) {
         self.remove_origin(AttributeOrigin::Account);
         self.present

@@ -1,4 +1,5 @@
-//! How a user authenticated. These facts follow the user into later sessions, offline sessions and proxy-granting tickets.
+//! How a user authenticated. These facts are carried over to successor sessions, offline sessions
+//! and proxy-granting tickets.
 
 use castor_proto::ticket::TicketKey;
 use castor_proto::time::{TicketTime, WallMs};
@@ -29,7 +30,7 @@ pub struct LoginFacts {
     pub(crate) duo_waivers: Vec<(i64, TicketTime)>,
     pub(crate) hook_passed: Vec<HookScope>,
     pub(crate) hook_requires_mfa: Vec<HookScope>,
-    /// Facts of a later release, which are stored again unchanged.
+    /// Facts written by a newer release, which are preserved unchanged.
     pub(crate) unrecognized: Attributes,
 }
 
@@ -86,7 +87,7 @@ pub enum FactorProof {
     Presented,
     /// The user presented it earlier in this browser.
     TrustedBrowser,
-    /// A bypass code of the help desk replaced it.
+    /// A bypass code from the help desk replaced it.
     BypassCode {
         /// When the code expires.
         expires_at: WallMs,
@@ -227,7 +228,8 @@ impl LoginFacts {
         }
     }
 
-    /// Records when the factor was verified, before it goes into a later session.
+    /// Records when the factor was verified. Call this before carrying the factor over to a new
+    /// session.
     pub fn set_factor_time(&mut self, time: TicketTime) {
         if self.has_factor_or_waiver() {
             self.factor_time = Some(time);

@@ -29,7 +29,8 @@ pub struct UserName(String);
 #[derive(Clone)]
 pub struct TypedName(String);
 
-/// A case-folded name. Stored documents are found by it, and contain the exact name of their owner.
+/// A case-folded name. It is the key of stored documents, which contain the exact name of their
+/// owner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UserKey(String);
 
@@ -48,15 +49,17 @@ pub enum UserNameError {
 }
 
 impl UserName {
-    /// Accepts the name of an account, unchanged. Only account sources call this; a test checks the callers.
+    /// Accepts the name of an account, unchanged. Only account sources may call this, which a test
+    /// enforces.
     ///
     /// # Errors
-    /// [`UserNameError`]: refuse the login.
+    /// Fails if the name is empty, too long or contains a control character. The caller must refuse
+    /// the login.
     pub fn from_source(name: &str) -> Result<Self, UserNameError> {
         validate(name).map(|()| Self(name.to_owned()))
     }
 
-    /// Restores a name that Castor has stored. A test checks the callers.
+    /// Restores a name that Castor has stored. A test restricts which modules may call this.
     pub fn from_stored(name: impl Into<String>) -> Self {
         Self(name.into())
     }
@@ -93,7 +96,8 @@ impl TypedName {
     /// Checks whether an account could have this name.
     ///
     /// # Errors
-    /// [`UserNameError`]: do not pass the name to a source.
+    /// Fails if the name is empty, too long or contains a control character. Do not pass such a
+    /// name to a source.
     pub fn validate(&self) -> Result<(), UserNameError> {
         validate(&self.0)
     }
@@ -160,8 +164,8 @@ pub fn to_nfc(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Trims a stored name and converts it to NFC, as services and roles may do. If the result differs
-/// from the stored name, it may belong to another user.
+/// Trims a stored name and converts it to NFC, as services and role checks may do. If the result
+/// differs from the stored name, it may belong to another user.
 pub fn normalize_name(name: &str) -> Cow<'_, str> {
     to_nfc(name.trim())
 }
@@ -171,7 +175,8 @@ pub fn has_padding(name: &str) -> bool {
     name.trim() != name
 }
 
-/// Lowers the case of a name from an IdP. Only ASCII changes, because Unicode would turn the Kelvin sign into `k`.
+/// Lowercases a name from an IdP. Only ASCII changes, because Unicode would turn the Kelvin sign
+/// into `k`.
 pub fn to_lower_case(name: &str) -> String {
     name.to_ascii_lowercase()
 }

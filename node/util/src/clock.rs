@@ -34,7 +34,7 @@ impl Clock {
     /// Returns the wall time, or the Unix epoch for an earlier time.
     #[expect(
         clippy::disallowed_methods,
-        reason = "this file is where the clock is read"
+        reason = "this module wraps the system clock"
     )]
     pub fn wall_ms(&self) -> WallMs {
         let ms = match &self.0 {
@@ -75,7 +75,7 @@ pub fn from_timestamp(timestamp: jiff::Timestamp) -> WallMs {
 /// Reads the monotonic clock.
 #[expect(
     clippy::disallowed_methods,
-    reason = "this file is where the clock is read"
+    reason = "this module wraps the system clock"
 )]
 pub fn monotonic() -> Instant {
     Instant::now()
@@ -84,7 +84,7 @@ pub fn monotonic() -> Instant {
 /// Reads the clock of Tokio's timers, which tests can pause.
 #[expect(
     clippy::disallowed_methods,
-    reason = "this file is where the clock is read"
+    reason = "this module wraps the system clock"
 )]
 pub fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
@@ -128,11 +128,11 @@ impl Rng {
     /// Fills `bytes` with random data.
     #[expect(
         clippy::disallowed_methods,
-        reason = "this file is where randomness is drawn"
+        reason = "this module wraps the system's random source"
     )]
     #[expect(
         clippy::expect_used,
-        reason = "without randomness no secret can be made; stop at once"
+        reason = "secrets cannot be generated without randomness"
     )]
     pub fn fill(&self, bytes: &mut [u8]) {
         match &self.0 {

@@ -26,7 +26,7 @@ pub fn read_up_to(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
 /// Reads a file. An oversized one is rejected before it is read.
 ///
 /// # Errors
-/// Any I/O error, or [`io::ErrorPageKind::FileTooLarge`].
+/// Fails on any I/O error, or with [`io::ErrorKind::FileTooLarge`] if the file exceeds the limit.
 pub fn read_whole(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     if file.metadata()?.len() > max_bytes {

@@ -1,5 +1,5 @@
-//! Helpers for all crates of the node. They do not depend on the configuration crate, so changing a
-//! setting does not rebuild their users.
+//! Helpers for all crates of the node. They do not depend on the configuration crate, so changes to
+//! it do not rebuild the crates that only need these helpers.
 //!
 //! - [`clock`] is the only code that reads the clocks and the random source.
 //! - [`files`] has bounded reads and atomic writes, and [`text`] decodes text files.

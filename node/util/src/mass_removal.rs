@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// Removals within this period are counted together.
 pub const REMOVAL_WINDOW: Duration = Duration::from_secs(30);
-/// The share of a list that may vanish at once. Up to [`ALWAYS_PLAUSIBLE`] entries always may.
+/// The share of a list that may vanish at once. Up to [`ALWAYS_PLAUSIBLE`] entries may be removed
+/// regardless of this share.
 const MAX_REMOVED_PERCENT: usize = 20;
 const ALWAYS_PLAUSIBLE: usize = 5;
 

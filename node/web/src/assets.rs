@@ -53,7 +53,7 @@ impl Assets {
     /// Loads the built-in assets, and replaces them with those in the folder.
     ///
     /// # Errors
-    /// A folder or file cannot be read, is too large, or has a type that pages cannot use.
+    /// Fails if a folder or file cannot be read, is too large, or has a type that pages cannot use.
     pub fn load(
         folder: Option<&Path>,
         palette: &ColorPalette,

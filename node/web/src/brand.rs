@@ -68,7 +68,8 @@ impl Brand {
             .or(web.background.as_deref());
         if let Some(file) = background.filter(|file| !file.is_empty()) {
             let image = url("background", file)?;
-            // Relative to the style sheet: the name of an asset needs no escapes, but the prefix might.
+            // Use a URL relative to the style sheet, because the prefix might need CSS escaping
+            // while an asset name never does.
             let image = image.rsplit('/').next().unwrap_or_default();
             css = format!(
                 "{css}body:not(.console) {{ background: var(--ground) url(\"{image}\") center / cover no-repeat fixed; }}\n\

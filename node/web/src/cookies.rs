@@ -127,7 +127,7 @@ fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<SessionCookie>
     if id.kind() != Some(TicketKind::Tgt) {
         return None;
     }
-    // A field that this release must understand but does not is treated like a wrong pin.
+    // An essential field that this release does not know is treated like a pin mismatch.
     if (pin.is_some() && pin != cookie_pin) || !fields.are_understood(KNOWN) {
         return Some(SessionCookie::PinMismatch { id });
     }
@@ -159,7 +159,7 @@ impl CookieJar {
         }
     }
 
-    /// Returns the header that sets the session cookie. `max_age_s` is only for remember-me
+    /// Returns the header that sets the session cookie. `max_age_secs` is only for remember-me
     /// sessions.
     ///
     /// Returns `None` if the id cannot be sealed, which never happens with ids of valid length.
@@ -427,13 +427,17 @@ pub(crate) mod tests {
         assert_eq!(read(&pinned, &ring, Some("0a")), session);
         assert_eq!(read(&pinned, &ring, Some("0b")), mismatch);
         assert_eq!(read(&unpinned, &ring, Some("0a")), mismatch);
-        assert_eq!(read(&pinned, &ring, None), session, "no longer bound");
+        assert_eq!(
+            read(&pinned, &ring, None),
+            session,
+            "the pin is ignored once pinning is disabled"
+        );
         assert_eq!(
             (session.id_for_logout(), mismatch.id_for_logout()),
             (Some(&id), Some(&id))
         );
-        // Regardless of their order, a valid cookie takes precedence over a pin mismatch, and that
-        // over a malformed cookie.
+        // Regardless of their order, a valid cookie takes precedence over a pin mismatch, which
+        // takes precedence over a malformed cookie.
         let set = |pin| {
             cookie_pair(
                 &jar.set(&id, &ring, [3; 24], None, Some(pin), &Fields::default())

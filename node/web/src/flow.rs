@@ -38,7 +38,7 @@ pub enum FlowError {
     /// It was not made by this cluster, was altered, or is sealed under a key that has been removed.
     #[error("the form was not issued by this cluster")]
     Forged,
-    /// Older than its lifetime.
+    /// The state has expired.
     #[error("the form is too old")]
     Stale,
     /// The state is too long.
@@ -50,7 +50,7 @@ impl FlowState {
     /// Seals the state under the current key.
     ///
     /// # Errors
-    /// [`FlowError::TooLarge`].
+    /// Returns [`FlowError::TooLarge`] if the state exceeds a size limit.
     pub fn seal(&self, ring: &KeyRing, nonce: Nonce, now: TicketTime) -> Result<String, FlowError> {
         let method = self.method.as_deref().unwrap_or_default();
         let service = self.service.as_deref().unwrap_or_default();
@@ -83,7 +83,8 @@ impl FlowState {
     /// Opens a state that is at most `lifetime_ms` old.
     ///
     /// # Errors
-    /// [`FlowError::Forged`] or [`FlowError::Stale`].
+    /// Returns [`FlowError::Forged`] if the state cannot be opened, and [`FlowError::Stale`] if it
+    /// has expired.
     pub fn open(
         text: &str,
         ring: &KeyRing,
@@ -130,7 +131,8 @@ impl FlowState {
             method: text(method)?,
             fields,
         };
-        // A node of the later release would accept the form. This one shows it again.
+        // Reject a state with an essential field from a later release. The user then gets a new
+        // form.
         let is_understood = state.fields.are_understood(KNOWN);
         is_understood.then_some((
             TicketTime::from_millis(u64::from_be_bytes(*issued_at)),
@@ -195,7 +197,7 @@ mod tests {
         assert_eq!(
             open(TicketTime::from_millis(990_000)),
             Ok(state()),
-            "issued by a node a little ahead"
+            "a small clock skew is tolerated"
         );
         assert_eq!(open(TicketTime::from_millis(100)), Err(FlowError::Stale));
     }

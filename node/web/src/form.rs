@@ -53,7 +53,7 @@ impl Form {
     /// Parses a query or a body.
     ///
     /// # Errors
-    /// The form has too many parameters.
+    /// Fails if the form has too many parameters.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormError> {
         let form = Self::parse_first(bytes, MAX_FIELDS + 1);
         if form.fields.len() > MAX_FIELDS {
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(
             form.single("b"),
             Ok(Some("1")),
-            "what stands beside it counts"
+            "other parameters remain readable"
         );
         assert_eq!(
             Form::parse("&a=1".repeat(129).as_bytes()),

@@ -1,7 +1,8 @@
 //! Security headers for browsers.
 //!
-//! The policy allows only what a page needs. Chromium applies `form-action` to every redirect after a form, also to those of
-//! the service, which may lead to any host, to loopback or to an app. So a page that leads to a service has no `form-action`.
+//! The policy allows only what a page needs. Chromium applies `form-action` to every redirect after
+//! a form submission, including the service's own redirects, which may lead to any host, to
+//! loopback or to an app. So a page that leads to a service has no `form-action`.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub struct CspOptions {
     pub script: bool,
 }
 
-/// With more origins, the header could be too long for proxies.
+/// The maximum number of origins in one directive. With more, the header could be too long for
+/// proxies.
 const MAX_CSP_ORIGINS: usize = 24;
 
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");

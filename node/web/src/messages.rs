@@ -103,7 +103,7 @@ impl LocalizedMessages {
 /// The messages of all languages. Each language has every key.
 #[derive(Debug)]
 pub struct Messages {
-    /// For a request that names no available language.
+    /// The fallback for a request that names no available language.
     default: LocalizedMessages,
     languages: BTreeMap<LocaleTag, LocalizedMessages>,
 }
@@ -162,7 +162,7 @@ impl Messages {
             }
             languages.insert(tag, texts);
         }
-        // In the order of the tags, so that a language comes before its variants.
+        // The files are sorted by tag, so a language is loaded before its variants.
         for (tag, path) in files {
             let ancestors = std::iter::successors(tag.parent(), LocaleTag::parent);
             let base = ancestors.filter_map(|tag| languages.get(&tag)).next();

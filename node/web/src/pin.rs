@@ -88,7 +88,7 @@ mod tests {
         assert_ne!(
             pin(by_address, "192.0.2.1", "a"),
             pin(both, "192.0.2.1", "a"),
-            "a cookie of another configuration is not good"
+            "the pin depends on which properties are pinned"
         );
     }
 

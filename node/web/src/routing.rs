@@ -1,9 +1,10 @@
-//! Method routers for handlers that are not on the path of a ticket.
+//! Method routers for handlers outside the hot path of issuing and validating tickets.
 //!
-//! They replace the functions of the same names in `axum::routing`. axum instantiates dozens of generic items for each
-//! handler type, and for each item the compiler proves again that the handler's future and state are `Send`. With our
-//! state that takes a third of a second per handler. These functions erase the type first, which costs one allocation
-//! per request. Combine methods with `merge`: `get(show).merge(post(save))`.
+//! They replace the functions of the same names in `axum::routing`. axum instantiates dozens of
+//! generic items for each handler type, and for each item the compiler proves again that the
+//! handler's future and state are `Send`. With our state that takes a third of a second per
+//! handler. These functions erase the type first, which costs one allocation per request. Combine
+//! methods with `merge`: `get(show).merge(post(save))`.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
 //! The templates of the pages. They are built in and can be replaced from a folder.
 //!
-//! Templates use Jinja syntax. HTML is always escaped, and an undefined name is an error. A replacement is checked with
-//! sample pages before it is used. If it fails later all the same, the built-in template is used and the failure is
-//! logged. The number of instructions and the depth of recursion are limited.
+//! Templates use Jinja syntax. HTML is always escaped, and an undefined name is an error. A
+//! replacement is checked with sample pages before it is used. If it still fails later, the
+//! built-in template is used and the failure is logged. The number of instructions and the depth of
+//! recursion are limited.
 
 use std::path::Path;
 
@@ -87,7 +88,8 @@ impl Templates {
     /// Loads the built-in templates, and replaces them with those in the folder.
     ///
     /// # Errors
-    /// A folder or template cannot be read or compiled; the text names file and line.
+    /// Fails if a folder or template cannot be read or compiled. The message names the file and
+    /// line.
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
         let built_in = environment(&BUILT_IN)?;
         let mut active = built_in.clone();

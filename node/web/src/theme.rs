@@ -43,7 +43,7 @@ impl Rgb {
         (a.max(b) + 0.05) / (a.min(b) + 0.05)
     }
 
-    /// Mixes in `share` parts of 16 of `other`.
+    /// Blends in `share` sixteenths of `other`.
     fn mix(self, other: Self, share: u32) -> Self {
         let part = |a: u8, b: u8| {
             let mixed = (u32::from(a) * (16 - share) + u32::from(b) * share) / 16;
@@ -69,7 +69,7 @@ impl Rgb {
             .unwrap_or(if lighter { Self::WHITE } else { Self::BLACK })
     }
 
-    /// Hue in sixths of the circle, saturation and lightness from 0 to 1.
+    /// Returns the hue in sixths of the circle, and the saturation and lightness from 0 to 1.
     fn hsl(self) -> (f64, f64, f64) {
         let [r, g, b] = [self.0, self.1, self.2].map(|c| f64::from(c) / 255.0);
         let (max, min) = (r.max(g).max(b), r.min(g).min(b));
@@ -265,7 +265,7 @@ mod tests {
         let palette = ColorPalette::from_accent("#1f4e79");
         assert!(
             palette.dark.2 > palette.dark.0 + 60,
-            "still blue: {}",
+            "the dark accent must keep its hue: {}",
             palette.dark.css()
         );
     }

@@ -29,7 +29,7 @@ pub type Nonce = [u8; NONCE_BYTES];
 /// Encrypts `buffer` in place and returns the tag.
 ///
 /// # Errors
-/// [`SealError::Crypto`] beyond 256 GiB, which our limits never allow.
+/// Returns [`SealError::Crypto`] if the buffer exceeds 256 GiB, which the size limits rule out.
 pub fn seal_in_place(
     key: &[u8; 32],
     nonce: &Nonce,
@@ -177,7 +177,7 @@ impl SealedValue {
     /// Reads what [`Self::to_bytes`] wrote.
     ///
     /// # Errors
-    /// [`SealedValueError::Malformed`] if the value is too short or too long.
+    /// Returns [`SealedValueError::Malformed`] if the value is too short or too long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SealedValueError> {
         let (key, rest) = bytes
             .split_first_chunk()
@@ -205,7 +205,7 @@ impl SealedValue {
     /// Reads what [`Self::to_text`] wrote.
     ///
     /// # Errors
-    /// [`SealedValueError::Malformed`] if the text is anything else.
+    /// Returns [`SealedValueError::Malformed`] if the text is not an encoded value.
     pub fn from_text(text: &str) -> Result<Self, SealedValueError> {
         if text.len() > MAX_VALUE_TEXT_CHARS {
             return Err(SealedValueError::Malformed);

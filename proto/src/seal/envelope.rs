@@ -36,7 +36,7 @@ const FIXED_BYTES: usize = 2 + 1 + 16 + 16 + 8 + 4 + NONCE_BYTES;
 
 const _: () = assert!(
     FIXED_BYTES + 2 * (1 + NodeName::MAX) + TAG_BYTES + SIGNATURE_BYTES <= MAX_ENVELOPE_OVERHEAD,
-    "the overhead stated in limits.rs holds"
+    "the envelope overhead must fit MAX_ENVELOPE_OVERHEAD"
 );
 
 /// A secret that only the two ends of a link know, from its handshake.
@@ -374,10 +374,11 @@ pub struct ReplayGuard {
 }
 
 impl ReplayGuard {
-    /// Accepts a sequence that is higher than every earlier one of the same counter. 0 is never accepted.
+    /// Accepts a sequence that is higher than every earlier one of the same counter. 0 is never
+    /// accepted.
     ///
     /// # Errors
-    /// [`OpenError::Replay`] otherwise.
+    /// Returns [`OpenError::Replay`] if the sequence is not higher.
     pub fn accept(&mut self, lane: Lane, sequence: u64) -> Result<(), OpenError> {
         let stream = match lane {
             Lane::Fast => sequence as usize % FAST_LANE_STREAMS,

@@ -59,7 +59,7 @@ pub enum KeyPurpose {
     ResetKey,
     /// Digests of user names in login failure counters.
     FailedName,
-    /// The hashing cost for names that are not in the users file.
+    /// Selecting the cost of the dummy hash for names that are not in the users file.
     UnknownName,
     /// Cluster keys in transit between nodes.
     KeyExchange,
@@ -371,7 +371,8 @@ impl KeyRing {
     ///
     /// # Errors
     ///
-    /// A syntax error gives the line number and the expected form, but never quotes the line.
+    /// Fails if the file is too long or invalid. A syntax error gives the line number and the
+    /// expected form, but never quotes the line.
     pub fn parse(text: &str) -> Result<Self, KeyRingError> {
         if text.len() > MAX_KEY_FILE_BYTES {
             return Err(KeyRingError::TooLong);
@@ -482,7 +483,11 @@ mod tests {
         let ring = KeyRing::new(Some(key(1, 1)), key(2, 2), None).unwrap();
         let ring = ring.with_old([key(7, 7), key(2, 9)]);
         assert_eq!(ring.get(KeyId(7)).unwrap().role(), KeyRole::Old);
-        assert_eq!(ring.iter().count(), 3, "one id, one key");
+        assert_eq!(
+            ring.iter().count(),
+            3,
+            "a key with a duplicate id is skipped"
+        );
         let parsed = KeyRing::parse(&ring.format()).unwrap();
         assert!(parsed.has_same_keys(&ring) && parsed.get(KeyId(7)).is_none());
     }

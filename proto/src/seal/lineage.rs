@@ -16,7 +16,7 @@ pub struct KeyLineage {
     /// The ids of earlier keys. They let a node that missed rotations recognize the file as
     /// belonging to its cluster.
     pub former_keys: BTreeSet<KeyId>,
-    /// For join keys, the round of `castor token renew` that wrote them, and its date.
+    /// For join keys, the round of `castor token renew` that wrote them, and when it ran.
     pub token_round: Option<(u8, WallMs)>,
 }
 

@@ -34,7 +34,7 @@ impl fmt::Debug for PublicKey {
 /// The domain separator of a signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SignatureDomain {
-    /// An envelope between nodes, up to version 2 of the wire.
+    /// An envelope between nodes, up to wire version 2.
     Envelope,
     /// A payload, for any receiver.
     Payload,
@@ -101,7 +101,7 @@ impl NodeSigner {
     /// Signs a digest within a domain.
     ///
     /// # Errors
-    /// [`SealError::Crypto`] if the library fails, which does not happen with a valid key.
+    /// Returns [`SealError::Crypto`] if the library fails, which does not happen with a valid key.
     pub fn sign(
         &self,
         domain: SignatureDomain,

@@ -85,7 +85,7 @@ impl TicketBody {
     /// Decodes a body that has passed [`Self::decode`] before.
     ///
     /// # Errors
-    /// The body is malformed.
+    /// Fails if the body is malformed.
     pub fn decode_stored(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut body, rest) = codec::decode_first::<Self>(bytes)?;
         body.fields = Fields::decode(rest)?;

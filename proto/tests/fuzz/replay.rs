@@ -44,7 +44,7 @@ pub fn all(targets: &[(&str, Target)], package: &Path) {
         assert!(!corpus.is_empty(), "{name} has no corpus");
         let regressions = read_regressions(&fuzz.join("regress").join(name));
         println!(
-            "{name}: {} inputs, {} once failed",
+            "{name}: {} inputs, {} regressions",
             corpus.len(),
             regressions.len()
         );

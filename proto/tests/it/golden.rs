@@ -90,7 +90,7 @@ fn messages_match_golden_files() {
     for (version, messages) in [(V1, samples::messages()), (2, samples::messages_v2())] {
         for (name, message) in messages {
             assert_golden_value_since(version, &format!("message_{name}"), &message);
-            assert!(message.is_valid(), "{name} keeps the limits");
+            assert!(message.is_valid(), "{name} must be within the limits");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Shared by the benches of whole nodes: the start of a node, and the CPU time of processes.
+//! Helpers for the benchmarks that run whole nodes: starting a node and measuring CPU time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use castor_replication::engine::{
     TicketStore,
 };
 
-#[allow(unused_imports, reason = "not every bench names people")]
+#[allow(unused_imports, reason = "not used by every benchmark")]
 pub(crate) use session::{session, user_name};
 
 /// One node's engine, its store and its clock.
@@ -28,7 +28,7 @@ pub(crate) struct SingleNode {
 }
 
 impl SingleNode {
-    /// Starts a node that serves.
+    /// Starts a node and runs it until it is ready.
     pub(crate) fn start() -> Self {
         let member = Member {
             node: NodeName::parse("n1").unwrap(),
@@ -78,7 +78,7 @@ impl SingleNode {
                 result = Some(reply);
             }
         }
-        result.expect("a node alone answers at once")
+        result.expect("a single node replies immediately")
     }
 
     pub(crate) fn create(&mut self, request: NewReusableTicket) -> TicketKey {
@@ -99,7 +99,7 @@ pub(crate) fn now_at(mono: u64) -> Now {
 
 /// Records visits to a range of services. The ticket ids have the form used in a three-node
 /// cluster.
-#[allow(dead_code, reason = "not every bench visits")]
+#[allow(dead_code, reason = "not used by every benchmark")]
 pub(crate) fn visit(node: &mut SingleNode, key: TicketKey, range: std::ops::Range<u64>) {
     let service_use = |index: u64| {
         let url = format!("https://app{index}.example.org/login/cas");

@@ -29,7 +29,7 @@ pub(crate) fn session_with(user: u64, attributes: Vec<(String, Vec<String>)>) ->
 }
 
 /// Builds a user's session with ten attributes.
-#[allow(dead_code, reason = "one bench has a value of its own")]
+#[allow(dead_code, reason = "not used by every benchmark")]
 pub(crate) fn session(user: u64) -> NewReusableTicket {
     let mail = format!("{}@example.org", user_name(user));
     let attribute = |index: u64| (format!("attribute-{index}"), vec![mail.clone()]);

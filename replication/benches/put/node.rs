@@ -58,7 +58,7 @@ impl BenchNode {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.process.id().expect("it runs")
+        self.process.id().expect("the process is running")
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -112,7 +112,7 @@ impl BenchNode {
         } = self;
         drop(stdin);
         let exit = tokio::time::timeout(SETUP_TIMEOUT, process.wait()).await;
-        assert!(exit.expect("a node ends in time").unwrap().success());
+        assert!(exit.expect("the node exits in time").unwrap().success());
     }
 }
 
@@ -201,12 +201,15 @@ async fn read(handle: &ReplicationHandle, id: &str) -> String {
     "read".into()
 }
 
-/// A node that got no processor for 1.5 s assumes that it was stopped, and compares itself with its peers before it
-/// serves again. Sessions that are requested meanwhile are not acknowledged.
+/// A node that gets no CPU time for 1.5 s assumes that it was suspended, and catches up with its
+/// peers before it serves again. Sessions that are requested meanwhile are not acknowledged.
 async fn recover_from_error(handle: &ReplicationHandle, error: ReplicationError) -> bool {
     let pauses = handle.stats().pauses.load(Relaxed);
     eprintln!("not created: {error}; the process has stood still {pauses} times");
-    assert!(handle.ready_within(SETUP_TIMEOUT).await, "it serves again");
+    assert!(
+        handle.ready_within(SETUP_TIMEOUT).await,
+        "the node becomes ready again"
+    );
     false
 }
 
@@ -234,5 +237,7 @@ async fn preload(handle: &ReplicationHandle, sessions: u64) -> String {
     while let Some(done) = tasks.join_next().await {
         last = done.unwrap().or(last);
     }
-    last.expect("at least one").as_str().to_owned()
+    last.expect("at least one session was created")
+        .as_str()
+        .to_owned()
 }

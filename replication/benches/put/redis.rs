@@ -47,7 +47,7 @@ impl RedisServer {
             .args(["--repl-diskless-load", "on-empty-db"])
             // Without compression Redis is faster where the network is no bottleneck.
             .args(["--rdbcompression", "no"])
-            // The bench measures a full synchronisation, which this limit must not interrupt.
+            // The bench measures a full synchronization, which this limit must not interrupt.
             .args(["--client-output-buffer-limit", "replica 0 0 0"])
             .arg("--dir")
             .arg(&dir)
@@ -67,7 +67,7 @@ impl RedisServer {
     }
 
     fn pid(&self) -> u32 {
-        self.process.id().expect("it runs")
+        self.process.id().expect("the process is running")
     }
 
     /// Repeats a command until its response is as expected.
@@ -104,7 +104,7 @@ pub(crate) struct RedisCluster {
 }
 
 impl RedisCluster {
-    /// Starts three processes; this many of them are replicas.
+    /// Starts three servers, of which `replica_count` are replicas.
     pub(crate) async fn start(folder: &Path, replica_count: usize) -> Self {
         let primary = RedisServer::start(folder, "redis-1").await;
         let mut others = vec![
@@ -134,7 +134,7 @@ impl RedisCluster {
         all.map(RedisServer::pid).collect()
     }
 
-    /// Independent clients, each with a connection.
+    /// Measures independent clients, each with its own connection.
     pub(crate) async fn put(&self, in_flight: usize, millis: u64) -> LoadSample {
         let mut slots = Vec::new();
         for _ in 0..in_flight {
@@ -198,7 +198,10 @@ impl RedisCluster {
         }
         let found = connection.request(&format!("GET {}", key(values))).await;
         let elapsed = clock.mono() - start;
-        assert!(found.contains(&value(values)), "the value is there");
+        assert!(
+            found.contains(&value(values)),
+            "the replica has the last value"
+        );
         assert_eq!(connection.request("DBSIZE").await, format!(":{values}\r\n"));
         assert!(
             connection
@@ -233,8 +236,8 @@ impl RedisConnection {
         })
     }
 
-    /// Sets the last `count` numbers up to this one and waits for this many replicas, in one write; returns
-    /// whether they have the values.
+    /// Sends `count` `SET` commands, ending with the key for `number`, and one `WAIT` in a single
+    /// write. Returns whether `replicas` replicas acknowledged them.
     async fn put(&mut self, number: u64, count: u64, replicas: usize) -> bool {
         self.write_buf.clear();
         for number in number + 1 - count..=number {
@@ -259,7 +262,7 @@ impl RedisConnection {
                 .read(&mut self.read_buf[filled..])
                 .await
                 .unwrap();
-            assert!(received > 0, "the connection stays");
+            assert!(received > 0, "Redis closed the connection");
             filled += received;
         }
         let response = &self.read_buf[..filled];
@@ -281,7 +284,7 @@ impl RedisConnection {
             response.extend_from_slice(&self.read_buf[..received]);
             let text = String::from_utf8_lossy(&response);
             let Some((first, rest)) = text.split_once("\r\n") else {
-                assert!(received > 0, "the connection stays");
+                assert!(received > 0, "Redis closed the connection");
                 continue;
             };
             let is_complete = match first

@@ -47,9 +47,9 @@ pub struct Config {
     /// Whether this node runs for the first time, and so cannot have forgotten any votes on codes.
     /// Default false.
     pub first_start: bool,
-    /// Key of the digests of entries. The same on all nodes of the cluster, and never changed.
+    /// The hash key for entry digests. The same on all nodes of the cluster, and never changed.
     pub digest_key: [u8; 32],
-    /// How long a new session or a logout waits for acknowledgements (rules 15 and 16). Default 1 s.
+    /// How long a new session or a logout waits for acknowledgments (rules 15 and 16). Default 1 s.
     pub ack_timeout: Micros,
     /// Bounds of the timeout for a member to store a service or proxy ticket (rule 3): 150 ms to 1
     /// s.

@@ -17,7 +17,7 @@ use crate::consensus::vote_recovery::VoteReport;
 use crate::membership::reachability::{NodeNotice, SeedStatus};
 use crate::membership::upgrade::UpgradeState;
 
-/// The time of one call.
+/// The current time, read from both clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
     /// Monotonic microseconds since an arbitrary point before the process started.
@@ -26,14 +26,14 @@ pub struct Now {
     pub wall: WallMs,
 }
 
-/// The keys for new ids.
+/// The keys for generating ticket ids.
 #[derive(Clone)]
 pub struct TicketKeys {
     /// Key-ring id of the cluster key.
     pub key_id: u32,
-    /// Key of an id's check characters.
+    /// The key for computing an id's check characters.
     pub check: [u8; 32],
-    /// Key of an id's node tags.
+    /// The key for computing an id's node tags.
     pub tag: [u8; 32],
 }
 
@@ -224,7 +224,7 @@ pub struct GossipMember {
 pub enum Input {
     /// A command from a request on this node, with an id that the reply repeats.
     Command(u64, Command),
-    /// From a peer, authenticated as this member.
+    /// A message from an authenticated peer.
     Message(Member, PeerMessage),
     /// The link to this member is up.
     LinkUp(Member),
@@ -242,7 +242,7 @@ pub enum Input {
     Seeds(SeedStatus),
     /// The notices of all peers that gossip believes alive.
     Notices(Vec<(NodeName, NodeNotice)>),
-    /// The keys for new ids.
+    /// The keys for generating ticket ids.
     Keys(TicketKeys),
     /// Changed settings.
     Tuning(EngineTuning),

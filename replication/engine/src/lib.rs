@@ -1,10 +1,10 @@
-//! The replication engine: the rules of docs/internals/replication.md as a state machine without input and
-//! output.
+//! The replication engine: the rules of docs/internals/replication.md as a state machine that
+//! performs no I/O.
 //!
-//! Call [`Engine::handle`] with the time and one input, then [`Engine::poll`] until it returns nothing, then
-//! wait until [`Engine::next_wake`] or the next input. Time, random numbers and messages are arguments, so
-//! the same seed and inputs give the same outputs. Request handlers read [`TicketStore`] directly and never wait
-//! for the engine.
+//! Call [`Engine::handle`] with the time and one input, then [`Engine::poll`] until it returns
+//! nothing, then wait until [`Engine::next_wake`] or the next input. Time, random numbers and
+//! messages are arguments, so the same seed and inputs give the same outputs. Request handlers read
+//! [`TicketStore`] directly and never wait for the engine.
 //!
 //! | folder | implements |
 //! |---|---|
@@ -14,10 +14,11 @@
 //! | [`anti_entropy`] | repair with a hash tree |
 //! | [`bootstrap`] | state transfer to an empty node |
 //! | [`membership`] | failure detection, fencing and draining |
-//! | [`clock`] | clock synchronisation |
+//! | [`clock`] | clock synchronization |
 //! | [`tickets`] | the operations that requests use |
 //!
-//! A handler of a message, a command or a timer is called `on_…`. The crate is internal to Castor and has no stable API.
+//! A handler of a message, a command or a timer is called `on_…`. The crate is internal to Castor
+//! and has no stable API.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
@@ -120,7 +121,7 @@ pub struct Engine {
     fenced: bool,
     peers: PeerTable,
     seeds: SeedStatus,
-    /// When a slow DNS look-up of the seeds ended; 0 if there was none.
+    /// When a slow DNS lookup of the seeds ended; 0 if there was none.
     seeds_resolved_at: Micros,
     /// The notices of the peers that gossip considers alive.
     notices: BTreeMap<NodeName, NodeNotice>,

@@ -81,7 +81,7 @@ pub struct Destroyed {
     pub acked: usize,
     /// How many nodes have not confirmed it in time, dead members and silent seeds included.
     pub missing: usize,
-    /// Whether the session was destroyed before.
+    /// Whether the session was already destroyed.
     pub already: bool,
 }
 
@@ -118,15 +118,15 @@ pub struct PeerStatus {
     pub lag: u64,
     /// Number of changes by this node that it has not acknowledged.
     pub backlog: u64,
-    /// Highest sequence of this node's stream that it has acknowledged.
+    /// The highest sequence number in this node's stream that it has acknowledged.
     pub acked: u64,
-    /// When that acknowledgement came, ticket time; 0 if there was none.
+    /// When that acknowledgment arrived, in ticket time; 0 if there was none.
     pub acked_at: TicketTime,
-    /// Highest sequence of its stream that this node has applied.
+    /// The highest sequence number in its stream that this node has applied.
     pub applied: u64,
-    /// When that was applied, ticket time; 0 if there was none.
+    /// When that was applied, in ticket time; 0 if there was none.
     pub applied_at: TicketTime,
-    /// Highest sequence of its stream that this node knows of.
+    /// The highest sequence number in its stream that this node knows of.
     pub head: u64,
     /// The clock of its host minus that of this one, milliseconds.
     pub clock_offset_ms: Option<i64>,
@@ -143,7 +143,7 @@ pub struct BootstrapStatus {
     pub shards: usize,
     /// Entries received.
     pub entries: u64,
-    /// Time spent so far, or in all if finished, microseconds.
+    /// Time spent so far, or in total if finished, in microseconds.
     pub elapsed: u64,
     /// Estimated time until all shards are here, microseconds. `None` before the first shard and after the
     /// last.
@@ -169,9 +169,9 @@ pub struct EngineStatus {
     pub clock_ok: bool,
     /// How far this host's clock is ahead of the majority.
     pub clock_offset_ms: i64,
-    /// Highest sequence of its own stream.
+    /// The highest sequence number in its own stream.
     pub head: u64,
-    /// When the latest change was made, ticket time; 0 if there was none.
+    /// When the latest change was made, in ticket time; 0 if there was none.
     pub head_at: TicketTime,
     /// Its peers.
     pub peers: Vec<PeerStatus>,
@@ -187,7 +187,7 @@ pub struct EngineStatus {
     pub upgrade: UpgradeState,
     /// The time until this node votes on TOTP codes, or `None` if it is not a voter.
     pub voting_delay_ms: Option<u64>,
-    /// The voters whose reports it wants (rule 41).
+    /// The voters whose vote reports it still needs (rule 41).
     pub wanted_reports: Vec<NodeName>,
     /// Which parts of the cluster it reaches.
     pub reachability: Reachability,
@@ -303,8 +303,8 @@ pub enum EngineEvent {
         /// How many peers are missing.
         missing: usize,
     },
-    /// Another ticket time takes precedence, because it has more nodes or is older. The engine must
-    /// restart and adopt it.
+    /// Other nodes use a different ticket clock, which takes precedence because more nodes share it
+    /// or it is older. The engine must restart and adopt it.
     ClockOverruled,
     /// Wall time stepped to follow the majority of the hosts, or this host's clock differs from
     /// them.

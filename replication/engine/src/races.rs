@@ -71,7 +71,7 @@ fn use_delta(at: u64) -> Entry {
     delta_with(|entry| entry.last_used = TicketTime::from_millis(at))
 }
 
-/// Changes an entry: in one step, as the store does, or in two.
+/// Joins a delta into the store, atomically or not.
 type Join = fn(&TicketStore, &Entry);
 
 fn join_atomically(store: &TicketStore, delta: &Entry) {
@@ -103,9 +103,12 @@ fn concurrent_joins(join: Join) {
         thread::spawn(move || {
             let (mut gone, mut newest) = (false, TicketTime::ZERO);
             for _ in 0..4 {
-                let entry = store.entry(&KEY).expect("an entry does not vanish");
-                assert!(entry.destroyed.is_some() >= gone, "nothing comes back");
-                assert!(entry.last_used >= newest, "last use never falls");
+                let entry = store.entry(&KEY).expect("the entry exists");
+                assert!(
+                    entry.destroyed.is_some() >= gone,
+                    "a destroyed ticket stays destroyed"
+                );
+                assert!(entry.last_used >= newest, "last use never decreases");
                 (gone, newest) = (entry.destroyed.is_some(), entry.last_used);
             }
         })
@@ -184,11 +187,11 @@ fn late_extension(try_remove: fn(&TicketStore) -> bool) {
         }
     }
     let reinserted = extender.join().unwrap();
-    let entry = store.entry(&KEY).expect("it lives until 9,000");
+    let entry = store.entry(&KEY).expect("the extended entry is kept");
     assert_eq!(entry.hard_expiry, TicketTime::from_millis(9_000));
     assert!(
         reinserted || index.is_due(TicketTime::from_millis(10_000)),
-        "nobody will forget it"
+        "the entry would never be removed"
     );
 }
 
@@ -202,7 +205,7 @@ fn entry_extended_during_removal_is_kept() {
             gone.is_some()
         });
     });
-    assert_mutant_killed("look at the end, then remove", || {
+    assert_mutant_killed("check the expiry, then remove", || {
         late_extension(|store| {
             let expired = store
                 .entry(&KEY)
@@ -250,7 +253,7 @@ fn serving_state_is_read_atomically() {
     });
 }
 
-/// The engine of a cluster with one node, and a clock that a test moves.
+/// The engine of a cluster with one node, with a manually advanced clock.
 struct SingleNode {
     engine: Engine,
     now: u64,
@@ -289,7 +292,7 @@ impl SingleNode {
             node.now += 100_000;
             node.engine.handle(now_at(node.now), Input::Tick);
             while node.engine.poll().is_some() {}
-            assert!(node.now < 3_700_000_000, "it does not become ready");
+            assert!(node.now < 3_700_000_000, "the node did not become ready");
         }
         node
     }
@@ -305,7 +308,7 @@ impl SingleNode {
                 return reply;
             }
         }
-        panic!("a node alone answers at once");
+        panic!("a single node must reply immediately");
     }
 }
 
@@ -386,7 +389,7 @@ fn concurrent_claims(
     let winners = requests
         .into_iter()
         .map(|request| usize::from(request.join().unwrap()));
-    assert_eq!(winners.sum::<usize>(), 1, "claims answered as valid");
+    assert_eq!(winners.sum::<usize>(), 1, "successful claims");
     engine.join().unwrap();
 }
 

@@ -16,7 +16,7 @@ counters! {
     claims_won,
     /// Claims lost to another request.
     claims_lost,
-    /// Claims answered again to the same request.
+    /// Retried claims that got the same response again.
     claims_replayed,
     /// Claims of destroyed tickets.
     claims_destroyed,
@@ -32,11 +32,11 @@ counters! {
     decided_conflict,
     /// Service and proxy tickets with a smaller view than wanted, after a failed attempt to store them.
     view_degraded,
-    /// Logouts that were answered before all peers concerned had acknowledged them.
+    /// Logouts that were answered before all required peers had acknowledged them.
     logout_partial,
-    /// New sessions that were answered before all peers concerned had acknowledged them.
+    /// New sessions that were answered before all required peers had acknowledged them.
     create_partial,
-    /// Entries taken in by repair.
+    /// Entries changed by anti-entropy.
     repaired,
     /// Comparisons that this node began.
     comparisons,
@@ -52,7 +52,7 @@ counters! {
     digests_mended,
     /// Peers that were fenced.
     peers_fenced,
-    /// Entries refused because they had ended or were malformed.
+    /// Entries refused because they had expired or were malformed.
     refused_entries,
     /// Visited services dropped from full sessions.
     services_dropped,
@@ -60,7 +60,7 @@ counters! {
     bootstrap_entries,
     /// Counters of failed logins that were dropped to make room (rule 25).
     failures_evicted,
-    /// How often the ring had dropped changes that a peer still lacked.
+    /// How often the log dropped deltas that a peer still needed.
     ring_overrun,
     /// Steps of the host's clock that were ignored.
     clock_steps_ignored,

@@ -15,7 +15,7 @@ impl Engine {
             .collect()
     }
 
-    /// Highest sequence of this node's own stream; 0 if there is none.
+    /// The highest sequence number in this node's own stream; 0 if there is none.
     pub fn stream_head(&self) -> u64 {
         self.stream.head()
     }

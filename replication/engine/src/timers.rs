@@ -57,7 +57,7 @@ pub(super) struct TimerQueue {
 }
 
 impl TimerQueue {
-    /// The timers of a new engine: all periodic work is due at once.
+    /// Creates a queue in which all periodic timers are due immediately.
     pub(super) fn with_periodic(now: Micros) -> Self {
         let mut timers = Self::default();
         for timer in [

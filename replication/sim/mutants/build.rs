@@ -19,7 +19,7 @@ fn main() {
 }
 
 fn generate() -> Result<(), String> {
-    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("cargo says no OUT_DIR")?);
+    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
     let list = DefectList::parse(&read(Path::new(DEFECTS))?)?;
     write(&out.join("all.rs"), &list.to_rust_table())?;
     let copy = out.join("engine");

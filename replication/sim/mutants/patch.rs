@@ -19,7 +19,7 @@ pub(crate) struct DefectList {
 
 /// One patch to the engine's source.
 struct PatchSite {
-    /// The defects that change it.
+    /// The defects that enable this patch.
     names: Vec<String>,
     file: String,
     /// Its line in the list.
@@ -115,7 +115,8 @@ impl DefectList {
     }
 }
 
-/// The text of each defect behind its switch, and the original text for all other cases.
+/// Renders an `if` chain that selects the replacement of the active defect, or else the original
+/// text.
 fn render_switch(sites: &[&PatchSite], original: &str) -> String {
     let mut text = String::new();
     for site in sites {

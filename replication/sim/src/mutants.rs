@@ -161,7 +161,7 @@ fn run_known_seeds(cases: &[MutantCase], jobs: usize) -> BTreeMap<&'static str, 
     found
 }
 
-/// The first seed, in the order of trying, that finds a defect.
+/// Tries up to `budget` seeds, and returns the outcome of the first that kills the mutant.
 fn search_seeds(case: MutantCase, jobs: usize, budget: u64) -> Option<SeedOutcome> {
     let stop = AtomicBool::new(false);
     let limits = BatchLimits {
@@ -250,7 +250,7 @@ fn every_mutant_has_unique_name_description_and_invariant() {
     for line in lines.clone() {
         assert!(
             parse_case(line).is_some(),
-            "no defect and invariant: {line}"
+            "unknown defect or invariant: {line}"
         );
     }
     assert_eq!(lines.count(), names.len());

@@ -28,7 +28,7 @@ pub enum SimFault {
     OneWayCut,
     /// The nodes are split into two groups.
     Partition,
-    /// A process is stopped and continues later.
+    /// A process is suspended and later resumed.
     Stop,
     /// Messages are lost, repeated and delayed everywhere.
     Storm,
@@ -136,7 +136,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// The nemesis for a plan. The first fault comes after the mean pause.
+    /// Creates the nemesis for a plan. The first fault is injected after one mean fault interval.
     pub fn new(plan: &SimPlan, now: u64) -> Self {
         Self {
             random: SimRng::new(plan.seed, "faults"),
@@ -419,7 +419,7 @@ impl Nemesis {
         if self.scenario == FaultScenario::Codes && (0..world.size()).any(is_wrong) {
             return false;
         }
-        // Steps of a few seconds bring back one-time codes that were used.
+        // A step of a few seconds can make a used one-time code current again.
         let steps = match self.scenario {
             FaultScenario::Codes => [3, 6, 9, 60, 90_000],
             _ => [1, 3, 60, 3_600, 3 * 86_400],
@@ -511,7 +511,7 @@ impl Nemesis {
         world.skew_ms.clone_from(&self.skew_ms);
         world.heal();
         for i in 0..world.size() {
-            // Nodes that were draining are gone.
+            // Restart the nodes that were draining.
             let is_draining = |node: &SimNode| self.draining.contains(&node.process);
             if world.nodes[i].as_ref().is_some_and(is_draining) {
                 world.crash(i);
@@ -535,7 +535,7 @@ fn may_lose_disk(world: &World, node: usize) -> bool {
     })
 }
 
-/// Which nodes are in the zone of this one.
+/// Returns, for each node, whether it is in the same zone as `node`.
 fn site_of(world: &World, node: usize) -> Vec<bool> {
     let zones = world.zones.iter();
     zones.map(|zone| *zone == world.zones[node]).collect()

@@ -16,7 +16,7 @@ pub enum FaultScenario {
     Cuts,
     /// Messages are lost, repeated and late.
     Storms,
-    /// Processes are stopped and continue later.
+    /// Processes are suspended and later resumed.
     Stops,
     /// Clocks of hosts step, also while a process starts.
     Clocks,
@@ -60,7 +60,7 @@ pub struct SimPlan {
     pub stream: Option<NetworkProfile>,
     /// The clock of each host minus true time, milliseconds.
     pub skew_ms: Vec<i64>,
-    /// How much faster each node's clock runs, millionths.
+    /// How much faster each node's clock runs, in parts per million.
     pub drift_ppm: Vec<i64>,
     /// The engine's limits.
     pub limits: EngineLimits,
@@ -69,7 +69,7 @@ pub struct SimPlan {
 /// Limits of the engine, most of them far smaller than in production.
 #[derive(Debug, Clone, Copy)]
 pub struct EngineLimits {
-    /// K of rule 2.
+    /// The target number of members in a view (K in rule 2).
     pub view_size: usize,
     /// Changes kept for peers that resume.
     pub max_log_deltas: usize,
@@ -206,17 +206,18 @@ impl SimPlan {
         self.seed < FIRST_THIRTY_NODE_SEED && self.seed % (2 * CYCLE) == EXPECT_SLOT
     }
 
-    /// Whether the list of voters stays, so that a restarted voter can recover its votes.
+    /// Whether the voter list never changes, so that a restarted voter can recover its votes.
     pub fn keeps_voters(&self) -> bool {
         self.seed % PERIOD == KEEPS_VOTERS_SLOT
     }
 
-    /// Whether a seed that has not answered counts as one that has refused.
+    /// Whether silent seed nodes are reported to the engine as refusing.
     pub fn silent_seeds_refuse(&self) -> bool {
         self.seed < FIRST_THIRTY_NODE_SEED && self.seed % (2 * CYCLE) == REFUSE_SLOT
     }
 
-    /// Short and dense, because a second of thirty nodes costs as much as two minutes of three.
+    /// Builds a short plan with frequent faults, because simulating thirty nodes for a second costs
+    /// as much as three nodes for two minutes.
     fn thirty_nodes(seed: u64) -> Self {
         let mut random = SimRng::new(seed, "plan");
         let size = 30;

@@ -14,7 +14,7 @@ use crate::world::{MS, START_TIME, SimTrace, World};
 /// After the end of all faults, every node must be ready and agree within this simulated time.
 pub const MAX_HEAL_TIME: u64 = 10_000 * MS;
 
-/// Longer than any operation, and than the life of any service ticket.
+/// Longer than any operation, and than the lifetime of any service ticket.
 const SETTLE_TIME: u64 = 20_000 * MS;
 
 const SECOND: u64 = 1_000 * MS;
@@ -266,7 +266,7 @@ impl Simulation {
     /// Ends all faults. Returns the time until everything has healed.
     fn heal(&mut self) -> u64 {
         self.workload.stop();
-        // Stopped processes continue by themselves.
+        // Wait for suspended processes to resume.
         let thawed = self.world.frozen_until();
         self.advance(thawed);
         self.nemesis.stop(&mut self.world);

@@ -25,7 +25,7 @@ fn every_line_has_seed_and_description() {
     for line in lines.clone() {
         assert!(
             line.split_whitespace().count() > 1,
-            "what did it find? {line}"
+            "the seed has no description: {line}"
         );
     }
     assert_eq!(known().len(), lines.count());

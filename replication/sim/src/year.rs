@@ -1,5 +1,5 @@
-//! Simulates a year, in as many runs of the program as it takes. The state file has the next seed. It is
-//! always replaced as a whole, and covers only seeds that are finished without a gap.
+//! Simulates a year of cluster time, and can resume after an interruption. The state file has the
+//! next seed. It is replaced atomically, and covers only the contiguous range of finished seeds.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -78,11 +78,11 @@ impl YearState {
     }
 }
 
-/// Continues the year until it is over, an invariant is broken, or a signal arrives. Returns whether no
-/// invariant was broken.
+/// Continues the year until it is over, an invariant is broken, the deadline passes, or a signal
+/// arrives. Returns whether all invariants held and there was enough activity.
 ///
 /// # Errors
-/// The state file cannot be read, understood or written.
+/// Fails if the state file cannot be read, parsed or written.
 pub(crate) fn run(
     file: &Path,
     jobs: usize,
@@ -91,7 +91,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<bool> {
     let name = || format!("state file {}", file.display());
     let mut state = YearState::load(file).with_context(name)?;
-    // Finds out before the work starts whether the file can be written.
+    // Fail early if the file is not writable.
     state.save(file).with_context(name)?;
     let first = state.next_seed;
     let mut progress = ProgressDisplay::new(None);

@@ -36,7 +36,7 @@ use super::{advertise, link};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Accepts until the endpoint closes.
+/// Accepts connections until the endpoint closes.
 pub(super) async fn accept_loop(shared: Arc<NetworkState>) {
     let half_open = HandshakeLimiter::default();
     while let Some(incoming) = shared.endpoint.accept().await {
@@ -256,7 +256,7 @@ async fn validate_hello(
     if !hello.keys.iter().any(|id| is_common(KeyId(*id))) {
         return Err(HelloRefusal::NoCommonKey);
     }
-    // Every other release takes newer keys from gossip.
+    // A node with wire version 2 needs the current key, because it cannot get newer keys by gossip.
     let current = ring.current().id();
     if hello.wire.max == WireVersion::V2.number() && !hello.keys.contains(&current.0) {
         tracing::warn!(node = %member.node, "this node's release does not support the cluster's new keys: install the release of \

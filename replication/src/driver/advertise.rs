@@ -73,7 +73,7 @@ pub(super) fn ensure_routable_from(
 /// Returns the local address that this host uses to reach `peer`, without sending anything.
 ///
 /// # Errors
-/// There is no route.
+/// Fails if there is no route to `peer`.
 pub fn source_address_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
     let any: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

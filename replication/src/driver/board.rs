@@ -74,7 +74,7 @@ impl GossipBoard {
     /// Replaces the published notes of one namespace.
     ///
     /// # Errors
-    /// A key or value is not valid for gossip. Nothing is changed in that case.
+    /// Fails if a key or value is not valid for gossip. Nothing is changed in that case.
     pub fn publish(&self, namespace: &str, notes: &GossipNotes) -> Result<(), GossipKeyValueError> {
         let qualify =
             |(name, text): (&String, &String)| (format!("{namespace}.{name}"), text.clone());

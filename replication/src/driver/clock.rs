@@ -53,7 +53,7 @@ impl Clock {
         })
     }
 
-    /// The time of both clocks.
+    /// Reads both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
         let wall = match &self.0 {
@@ -98,7 +98,7 @@ impl Clock {
     }
 }
 
-/// Unlike the runtime's clock, this one goes on while the machine is suspended.
+/// Unlike the runtime's clock, this one keeps running while the machine is suspended.
 fn since_boot() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
@@ -110,7 +110,8 @@ fn milliseconds(duration: Duration) -> u64 {
 /// Fills a buffer with random bytes from the operating system.
 ///
 /// # Errors
-/// The system's random source fails. Nothing that needs secrets can continue then.
+/// Fails if the system's random source is unavailable. Nothing that needs secrets can continue
+/// then.
 #[expect(
     clippy::disallowed_methods,
     reason = "the one place that draws randomness"
@@ -142,7 +143,7 @@ pub(super) fn instant() -> Instant {
 /// Generates a random 24-byte nonce for one envelope.
 ///
 /// # Errors
-/// The system's random source fails.
+/// Fails if the system's random source is unavailable.
 pub(super) fn nonce() -> Result<Nonce, std::io::Error> {
     let mut nonce = Nonce::default();
     fill_random(&mut nonce)?;

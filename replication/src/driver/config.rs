@@ -19,7 +19,7 @@ pub struct NetworkConfig {
     pub me: Member,
     /// The zone that this node announces.
     pub zone: Option<ZoneName>,
-    /// Rises with every start of this node: the wall clock at the start, in milliseconds.
+    /// The gossip generation: the wall clock at startup, which increases with every restart.
     pub generation: u64,
     /// Where to listen; port 0 takes a free one.
     pub listen: SocketAddr,
@@ -35,7 +35,7 @@ pub struct NetworkConfig {
     pub last_addresses: Vec<SocketAddr>,
     /// Wire versions to speak (`cluster.wire_max` may cap them).
     pub wire: VersionRange,
-    /// The phase that the first hello names.
+    /// The initial phase to announce.
     pub phase: Phase,
     /// How long a "name in use" refusal is retried before it is fatal. It exceeds the time that
     /// peers need to notice that an earlier process is gone.
@@ -51,7 +51,7 @@ pub struct NetworkConfig {
 }
 
 impl NetworkConfig {
-    /// The defaults for this process.
+    /// Creates a configuration with default settings.
     #[must_use]
     pub fn new(me: Member, listen: SocketAddr, advertise: SocketAddr, seeds: Vec<String>) -> Self {
         Self {
@@ -92,8 +92,8 @@ pub struct GossipSettings {
 }
 
 impl Default for GossipSettings {
-    /// Finds a dead node within 2 s, even in a cluster that has just formed, without suspecting a node
-    /// that pauses for a second: when the pause began, its next message may have been due.
+    /// These values detect a dead node within 2 s, even in a new cluster. They tolerate a
+    /// one-second pause, even one that begins just as the node's next message is due.
     fn default() -> Self {
         Self {
             interval: Duration::from_millis(250),

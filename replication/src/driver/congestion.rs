@@ -190,6 +190,9 @@ mod tests {
             assert!(window.window() >= MAX_FLOOR_BYTES);
         }
         let plain = Cubic::new(Arc::default(), start, 1_452);
-        assert!(plain.window() < MAX_FLOOR_BYTES, "the floor does nothing");
+        assert!(
+            plain.window() < MAX_FLOOR_BYTES,
+            "plain CUBIC must start below the floor"
+        );
     }
 }

@@ -375,7 +375,7 @@ const SLOW_PATH: PathParams = PathParams {
 #[test]
 fn heartbeats_survive_flood_on_slow_path_with_short_queue() {
     let [cubic, fixed, floored] = compare("1 Mbit/s, queue 16 KiB", SLOW_PATH);
-    assert!(fixed.lost > 40, "the line is not narrow: {fixed:?}");
+    assert!(fixed.lost > 40, "the link is not congested: {fixed:?}");
     assert!(floored.lost < 25, "{floored:?}");
     assert!(
         floored.late_heartbeats() <= cubic.late_heartbeats() + 2,

@@ -76,7 +76,7 @@ struct Dialer {
     address: SocketAddr,
     backoff: Duration,
     refused_since: Option<Instant>,
-    /// When the last link or answer from this address ended.
+    /// When this address last responded or had a link.
     heard_at: Instant,
     /// The last logged problem, so that it is not repeated for every attempt.
     last_problem: Option<String>,
@@ -346,7 +346,8 @@ impl Dialer {
                 () = self.wake.notified() => return Err(DialError::Interrupted),
             };
             let node = dialed.node(&self.shared.cluster);
-            // Do not listen to a banned node: it could stop this one by refusing it as banned.
+            // Send no hello to a banned node. It could make this node exit by refusing it as
+            // banned.
             let banned = |node: &NodeName| dialed.is_banned(&self.shared, node);
             if node.as_ref().is_some_and(banned) {
                 return Err(DialError::Banned);

@@ -21,19 +21,19 @@ use super::tls;
 /// (net.core.rmem_max).
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
-/// Opens the peer port; a second call returns the same socket, for a network that starts again.
+/// Opens the peer port; a second call returns the same socket, so that the network can restart.
 pub type BindFn = Arc<dyn Fn(SocketAddr) -> io::Result<Arc<dyn AsyncUdpSocket>> + Send + Sync>;
 
-/// Socket and cryptography below the links.
+/// The socket and the crypto provider that links use.
 #[derive(Clone)]
 pub struct NetworkEnvironment {
     /// Opens the peer port.
     pub bind: BindFn,
-    /// The algorithms of TLS and its random source.
+    /// The TLS crypto provider.
     pub provider: Arc<CryptoProvider>,
-    /// Whether work may be done on other threads; a simulation can be repeated only without them.
+    /// Whether work may be done on other threads; a deterministic simulation must disable this.
     pub threads: bool,
-    /// Bytes that the kernel keeps for the peer port until they are read; 0 while this is unknown.
+    /// The size of the socket's receive buffer, or 0 if unknown.
     pub receive_buffer: Arc<AtomicUsize>,
 }
 

@@ -39,7 +39,7 @@ const MIN_SEND_INTERVAL: u64 = 1_000;
 /// Pacing starts at this many tickets in flight. Fewer gain nothing from batching.
 const PACING_THRESHOLD: usize = 4;
 
-/// Longest sleep in microseconds, so that a stopped clock source cannot stall the loop for ever.
+/// Longest sleep in microseconds, so that a stopped clock source cannot stall the loop forever.
 const MAX_SLEEP: Micros = 250_000;
 
 struct EventLoop<'a, T> {
@@ -60,9 +60,9 @@ struct EventLoop<'a, T> {
     must_restart: bool,
 }
 
-/// Tags of known nodes under the keys in force, for resolving the hints of ids.
+/// Maps the node tags in ticket ids to node names, for every key in the ring.
 ///
-/// A known hint costs one look-up; the list of nodes is read only for an unknown one. The name of a
+/// A known hint costs one lookup; the list of nodes is read only for an unknown one. The name of a
 /// forgotten node may stay: it resolves to a node that cannot be reached, which has the same effect
 /// as a hint that does not resolve.
 #[derive(Default)]
@@ -558,24 +558,24 @@ mod tests {
         assert_eq!(
             pacing_delay(false, MIN_SEND_INTERVAL, PACING_THRESHOLD),
             None,
-            "it has rested"
+            "the send interval has elapsed"
         );
         assert_eq!(
             pacing_delay(false, u64::MAX, PACING_THRESHOLD),
             None,
-            "it sent long ago"
+            "the last send was long ago"
         );
         assert_eq!(
             pacing_delay(false, 0, PACING_THRESHOLD - 1),
             None,
-            "three gain nothing"
+            "no pacing below the threshold"
         );
+        assert_eq!(pacing_delay(false, 0, 0), None, "no tickets in flight");
         assert_eq!(
-            pacing_delay(false, 0, 0),
+            pacing_delay(true, 0, 100),
             None,
-            "a session waits, or it leaves"
+            "a peer is waiting for an acknowledgment"
         );
-        assert_eq!(pacing_delay(true, 0, 100), None, "somebody waits elsewhere");
         assert_eq!(PACING_THRESHOLD, 4);
     }
 
@@ -673,7 +673,10 @@ mod tests {
             left = in_force => left,
             () = event_loop => 0,
         };
-        assert!(left > WAITING / 2, "{left} of {WAITING} were still to come");
+        assert!(
+            left > WAITING / 2,
+            "{left} of {WAITING} events were still queued"
+        );
     }
 
     #[tokio::test]

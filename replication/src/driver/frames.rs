@@ -13,7 +13,8 @@ pub(super) enum FrameReadError {
     Stream(#[from] quinn::ReadError),
 }
 
-/// The payload of the next frame, which must be of this kind; `None` at the end of the stream.
+/// Reads the payload of the next frame, which must be of this kind. Returns `None` at the end of
+/// the stream.
 pub(super) async fn read_frame(
     stream: &mut RecvStream,
     kind: FrameKind,

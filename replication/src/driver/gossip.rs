@@ -83,7 +83,7 @@ pub(super) async fn run(
 /// Runs the library until the network stops or this node's address changes.
 ///
 /// # Errors
-/// The library ended for another reason.
+/// Fails if the library stops for any other reason.
 async fn run_once(
     shared: &NetworkState,
     transport: &GossipTransport,
@@ -214,7 +214,7 @@ mod tests {
     }
 
     /// All remembered processes go into one message. With a grace period of a day, 768 starts of
-    /// one node would stop both others.
+    /// one node would crash gossip on the other two.
     #[tokio::test(start_paused = true)]
     async fn crash_looping_node_does_not_accumulate() {
         let net = ChannelTransport::default();
@@ -239,7 +239,7 @@ mod tests {
             let live = other
                 .with_chitchat(|gossip| gossip.live_nodes().count())
                 .await;
-            assert!(live >= 2, "they see each other");
+            assert!(live >= 2, "the healthy nodes still see each other");
         }
         assert!((50..100).contains(&max_known), "{max_known}");
     }

@@ -20,7 +20,7 @@ const MAX_TRACKED: usize = 4_096;
 /// This filter forgets a silent process later than the library does.
 const MAX_SILENCE: Duration = Duration::from_secs(90);
 
-/// A process as messages name it: node, start time, address.
+/// Identifies a process in gossip messages: node, start time, address.
 pub(super) type GossipId = (String, u64, (IpAddr, u16));
 
 struct TrackedProcess {
@@ -101,9 +101,12 @@ mod tests {
         assert!(filter.tracked.len() <= MAX_TRACKED);
         assert!(
             !filter.admit(process_id(threshold), 9, start),
-            "it is silent"
+            "the heartbeat has not advanced"
         );
-        assert!(filter.admit(process_id(threshold), 10, start), "it lives");
+        assert!(
+            filter.admit(process_id(threshold), 10, start),
+            "the heartbeat has advanced"
+        );
         let living = (0..4_000).filter(|number| filter.admit(process_id(*number), 11, start));
         assert_eq!(living.count(), MAX_ADMITTED);
         // A known process stays; one that has been silent for long makes space for another.

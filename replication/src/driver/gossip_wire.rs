@@ -76,7 +76,7 @@ impl LocalProcess<'_> {
     }
 }
 
-/// A process as a message names it.
+/// The identity of a process in a gossip message.
 struct GossipProcess<'a> {
     name: &'a str,
     generation: u64,
@@ -216,7 +216,7 @@ impl<'a> MessageValidator<'a> {
         Some(())
     }
 
-    /// The blocks of a delta, unpacked and put together.
+    /// Decompresses and concatenates the blocks of a delta.
     fn unpack(&mut self) -> Option<Vec<u8>> {
         let mut content = Vec::new();
         loop {
@@ -358,10 +358,13 @@ mod tests {
         assert!(decode(&change("n2", 7), LOCAL).is_some());
         assert!(
             decode(&change("n1", 6), LOCAL).is_some(),
-            "an earlier start"
+            "an earlier process of this node"
         );
         assert!(decode(&change("n1", 7), LOCAL).is_none());
-        assert!(decode(&change("N_2", 7), LOCAL).is_none(), "no node name");
+        assert!(
+            decode(&change("N_2", 7), LOCAL).is_none(),
+            "invalid node name"
+        );
     }
 
     #[test]
@@ -400,7 +403,7 @@ mod tests {
         let elsewhere = node_op_with("n1", 7, 8_446, [0, 0]);
         assert!(
             !passes(&[elsewhere, max_version_op(3)]),
-            "it was never there"
+            "this process never had that address"
         );
         // Other processes in the same message are unaffected.
         assert!(passes(&[
@@ -417,7 +420,7 @@ mod tests {
         ]));
     }
 
-    /// The library in one process; the test carries its messages.
+    /// A chitchat instance whose messages the test delivers by hand.
     struct GossipProcess {
         address: SocketAddr,
         handle: ChitchatHandle,
@@ -543,14 +546,14 @@ mod tests {
         };
         assert!(
             decode(&echo, local_at(version - 1)).is_none(),
-            "it tells it"
+            "the echo contains this node's latest version"
         );
-        let passed = decode(&echo, local_at(version)).expect("an honest word");
+        let passed = decode(&echo, local_at(version)).expect("an honest echo is accepted");
         local.exchange(passed).await;
         assert_eq!(
             local.published_state().await,
             (published, version),
-            "the library passes over it"
+            "the library ignores it"
         );
     }
 
@@ -567,7 +570,7 @@ mod tests {
         );
         assert!(
             !is_accepted(&[max_version_op(4)]),
-            "the library asserts that it rises"
+            "the library asserts that versions never decrease"
         );
         assert!(!is_accepted(&[set_op("c", "d", 5)]));
         assert!(
@@ -582,7 +585,7 @@ mod tests {
         assert!(!is_accepted(&[set_op("k", &"v".repeat(1_025), 6)]));
         assert!(
             decode(&ack(&[max_version_op(4)]), LOCAL).is_none(),
-            "of nobody"
+            "an operation without a node"
         );
     }
 
@@ -597,6 +600,6 @@ mod tests {
         assert!(bytes.len() <= MAX_GOSSIP_BYTES);
         assert!(decode(&bytes, LOCAL).is_none());
         let unpacked = (MessageValidator { rest: &bytes[4..] }).unpack();
-        assert!(unpacked.is_none(), "it stops at the bound");
+        assert!(unpacked.is_none(), "decompression stops at the limit");
     }
 }

@@ -41,9 +41,9 @@ pub enum Readiness {
     Ready,
     /// The node finishes its open work.
     Draining,
-    /// The node is bootstrapped but does not serve: its clock is out of bounds, its gossip has stopped, it was
-    /// fenced, it drains after a pause and has not caught up yet, or its event loop is late, for example
-    /// after the process was stopped.
+    /// The node is bootstrapped but does not serve: its clock is out of bounds, its gossip has
+    /// stopped, it was fenced, it drains after a pause and has not caught up yet, or its event loop
+    /// is late, for example after the process was suspended.
     Unready,
 }
 
@@ -125,7 +125,7 @@ pub mod logout_deliveries {
     use castor_proto::delta::Entry;
     use tokio::sync::{Mutex, mpsc};
 
-    /// Shared receiving end: one consumer at a time.
+    /// A shared receiver that one consumer can use at a time.
     pub type Receiver = Arc<Mutex<mpsc::Receiver<Entry>>>;
 }
 
@@ -163,7 +163,7 @@ impl ReplicationHandle {
 
     /// Whether requests may be served.
     pub fn readiness(&self) -> Readiness {
-        // After the whole process was stopped, a request may run before the event loop does.
+        // After the whole process was suspended, a request may run before the event loop does.
         let state = self.shared.serving_state.get();
         if self.clock.mono().saturating_sub(state.updated_at) >= PAUSE_THRESHOLD {
             return Readiness::Unready;
@@ -198,13 +198,13 @@ impl ReplicationHandle {
         let mut changes = self.progress();
         let mut blocked = self.shared.readiness_blocked.subscribe();
         let ready = async {
-            // Ends early only when replication has ended.
+            // These fail only if replication has stopped.
             let _ = blocked.wait_for(|blocked| !blocked).await;
             let _ = changes
                 .wait_for(|_| self.readiness() == Readiness::Ready)
                 .await;
         };
-        // After a timeout, too, the current state is the result.
+        // Return the current state, whether or not the wait timed out.
         drop(tokio::time::timeout(limit, ready).await);
         self.readiness() == Readiness::Ready
     }
@@ -258,7 +258,7 @@ impl ReplicationHandle {
     /// acknowledged it, or after one second (rule 16).
     ///
     /// # Errors
-    /// This node is not in service or is full, or the root session has ended.
+    /// Fails if this node is not in service or is full, or if the root session has ended.
     pub async fn create(&self, ticket: NewReusableTicket) -> Result<Created, ReplicationError> {
         match self.execute(Command::Create(Box::new(ticket))).await? {
             Reply::Created(result) => Ok(result?),
@@ -269,7 +269,7 @@ impl ReplicationHandle {
     /// Issues a single-use ticket; returns when a majority of its view holds it (rule 3).
     ///
     /// # Errors
-    /// This node is not in service or is full, or the session has ended.
+    /// Fails if this node is not in service or is full, or if the session has ended.
     pub async fn issue(&self, ticket: NewSingleUseTicket) -> Result<Issued, ReplicationError> {
         match self.execute(Command::Issue(Box::new(ticket))).await? {
             Reply::Issued(result) => Ok(result?),
@@ -282,7 +282,7 @@ impl ReplicationHandle {
     /// [`Self::issue`]. The session remains even if the ticket is denied.
     ///
     /// # Errors
-    /// As [`Self::create`].
+    /// Same as [`Self::create`].
     pub async fn log_in(
         &self,
         session: NewReusableTicket,
@@ -340,7 +340,7 @@ impl ReplicationHandle {
     /// Applies another voter's report.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn recover_votes(
         &self,
         from: NodeName,
@@ -354,7 +354,7 @@ impl ReplicationHandle {
     /// (rule 40).
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn start_alone(&self) -> Result<(), ReplicationError> {
         self.execute(Command::StartAlone).await.map(|_| ())
     }
@@ -364,7 +364,7 @@ impl ReplicationHandle {
     /// acknowledged that, or after one second.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn refresh(
         &self,
         key: TicketKey,
@@ -405,7 +405,7 @@ impl ReplicationHandle {
     /// tombstone, since an attacker could invent any number of them.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn destroy(
         &self,
         id: &TicketId,
@@ -423,10 +423,10 @@ impl ReplicationHandle {
             .await
     }
 
-    /// As [`ReplicationHandle::destroy`], by key.
+    /// Like [`ReplicationHandle::destroy`], but takes a ticket key.
     ///
     /// # Errors
-    /// As [`ReplicationHandle::destroy`].
+    /// Same as [`ReplicationHandle::destroy`].
     pub async fn destroy_key(
         &self,
         key: TicketKey,
@@ -447,10 +447,11 @@ impl ReplicationHandle {
         self.write_tombstone(key, kind, hard_expiry, reason).await
     }
 
-    /// Marks a key as destroyed until `hard_expiry`, or until a later expiry that it has already. No ticket needs to have the key.
+    /// Marks a key as destroyed until `hard_expiry`, or until a later expiry that it has already.
+    /// The key need not belong to an existing ticket.
     ///
     /// # Errors
-    /// As [`ReplicationHandle::destroy`].
+    /// Same as [`ReplicationHandle::destroy`].
     pub async fn write_tombstone(
         &self,
         key: TicketKey,
@@ -473,7 +474,7 @@ impl ReplicationHandle {
     /// Records that logout requests were sent to these services (rule 15b).
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn record_logouts_sent(
         &self,
         key: TicketKey,
@@ -487,7 +488,7 @@ impl ReplicationHandle {
     /// Adds visited services to a session. The change is replicated asynchronously.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn adopt_services(
         &self,
         key: TicketKey,
@@ -501,7 +502,7 @@ impl ReplicationHandle {
     /// Records a use of a session or grant. The change is replicated asynchronously.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn touch(&self, key: TicketKey) -> Result<(), ReplicationError> {
         self.execute(Command::Touch(key)).await.map(|_| ())
     }
@@ -511,7 +512,7 @@ impl ReplicationHandle {
     /// full.
     ///
     /// # Errors
-    /// The queue stays full, or replication has stopped.
+    /// Fails if the queue stays full or replication has stopped.
     pub async fn record_failure(
         &self,
         keys: Vec<FailureKey>,
@@ -535,7 +536,7 @@ impl ReplicationHandle {
     /// Resets the counters of these keys on all nodes.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn clear_failures(&self, keys: Vec<FailureKey>) -> Result<(), ReplicationError> {
         self.execute(Command::ClearFailures(keys)).await.map(|_| ())
     }
@@ -543,7 +544,7 @@ impl ReplicationHandle {
     /// Returns the status of this node and its peers.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn status(&self) -> Result<EngineStatus, ReplicationError> {
         match self.execute(Command::Status).await? {
             Reply::Status(status) => Ok(*status),
@@ -554,7 +555,7 @@ impl ReplicationHandle {
     /// Starts draining. [`Self::progress`] signals when the drain has finished.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn drain(&self) -> Result<(), ReplicationError> {
         self.execute(Command::Drain).await.map(|_| ())
     }
@@ -562,7 +563,7 @@ impl ReplicationHandle {
     /// Cancels a drain and returns to service.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn resume(&self) -> Result<(), ReplicationError> {
         self.execute(Command::Resume).await.map(|_| ())
     }
@@ -571,7 +572,7 @@ impl ReplicationHandle {
     /// one runs.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn remove_member(&self, node: NodeName) -> Result<MemberRemoval, ReplicationError> {
         match self.execute(Command::Remove(node)).await? {
             Reply::Removal(removal) => Ok(removal),
@@ -583,7 +584,7 @@ impl ReplicationHandle {
     /// upgraded yet; if there are any, nothing has changed.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn finish_upgrade(&self) -> Result<Vec<NodeName>, ReplicationError> {
         match self.execute(Command::FinishUpgrade).await? {
             Reply::Upgrade { behind } => Ok(behind),
@@ -595,7 +596,7 @@ impl ReplicationHandle {
     /// after which a waiting node starts.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn restore(&self, entries: Vec<Entry>, done: bool) -> Result<(), ReplicationError> {
         self.execute(Command::Restore { entries, done })
             .await
@@ -606,7 +607,7 @@ impl ReplicationHandle {
     /// still be opened.
     ///
     /// # Errors
-    /// Replication has stopped.
+    /// Fails if replication has stopped.
     pub async fn set_keyring(&self, ring: Arc<KeyRing>) -> Result<(), ReplicationError> {
         self.new_keys
             .send(ring)
@@ -635,7 +636,7 @@ impl ReplicationHandle {
     /// Updates all gauges before a scrape.
     ///
     /// # Errors
-    /// The node is overloaded, or replication has stopped.
+    /// Fails if the node is overloaded or replication has stopped.
     pub async fn refresh_metrics(&self) -> Result<(), ReplicationError> {
         let status = self.status().await?;
         self.metrics.refresh(&status, &self.stats, &self.store);

@@ -28,7 +28,7 @@ use crate::engine::{
 /// Requests that wait for the event loop; further ones are refused.
 const MAX_QUEUED_JOBS: usize = 8192;
 
-/// Taken-over logouts that wait for a sender.
+/// The maximum number of sessions that wait for their logout requests to be sent.
 const MAX_QUEUED_LOGOUTS: usize = 1024;
 
 /// The event loop's side of the request queues.
@@ -165,7 +165,7 @@ impl EngineInbox {
     }
 }
 
-/// The keys for ids made from now on.
+/// Returns the keys for generating new ticket ids.
 pub(super) fn ticket_keys(ring: &KeyRing) -> TicketKeys {
     let current = ring.current();
     TicketKeys {
@@ -261,7 +261,11 @@ mod tests {
                 max_lifetime_ms: 1,
             };
             handle.tune(limit_one);
-            assert_eq!(handle.max_lifetime_ms(), longest, "older sessions live on");
+            assert_eq!(
+                handle.max_lifetime_ms(),
+                longest,
+                "the maximum lifetime never decreases"
+            );
             let created = handle.create(session()).await.unwrap();
             handle.drain().await.ok();
             created.body.id.clone()
@@ -281,9 +285,12 @@ mod tests {
         let engine = inbox.build_engine().unwrap();
         let after_restart = async {
             assert!(handle.ready_within(Duration::from_secs(10)).await);
-            assert!(handle.find(&first).is_some(), "the session is there");
+            assert!(
+                handle.find(&first).is_some(),
+                "the session survives the restart"
+            );
             let status = handle.status().await.unwrap();
-            assert_eq!(status.me, me, "another incarnation");
+            assert_eq!(status.me, me, "the engine has the new incarnation");
             let full = Err(ReplicationError::Denied(CreateTicketError::Full));
             assert_eq!(handle.create(session()).await.map(drop), full);
             let limit_two = EngineTuning {
@@ -299,7 +306,7 @@ mod tests {
             assert_eq!(handle.store().sessions_of("ada").len(), 2);
         };
         tokio::select! {
-            _ = inbox.serve(engine, transport, events) => panic!("it ended"),
+            _ = inbox.serve(engine, transport, events) => panic!("the event loop exited"),
             () = after_restart => {}
         }
     }

@@ -31,7 +31,7 @@ use super::queue::LaneQueue;
 use super::shared::NetworkState;
 use super::transport::NetEvent;
 
-/// Batches of this many bytes are opened on another thread.
+/// Batches of at least this size are decrypted on another thread.
 const OFFLOAD_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// After this many refused envelopes on one lane of one link the peer is fenced.
@@ -166,13 +166,14 @@ impl LaneReader {
     /// Reads until the stream ends.
     ///
     /// # Errors
-    /// [`FrameReadError`] when the stream is not a sequence of envelope frames; close the link then.
+    /// Fails if the stream is not a sequence of envelope frames. The caller must then close the
+    /// link.
     pub(super) async fn run(self, mut stream: RecvStream) -> Result<(), FrameReadError> {
         let lane = Arc::new(self);
         let mut violations = 0;
         while let Some(envelope) = read_frame(&mut stream, FrameKind::Envelope).await? {
             lane.received.record_batch(envelope.len());
-            // Ends early only when the whole node stops.
+            // This fails only if the node is shutting down.
             let Some(opened) = Self::open_or_offload(&lane, envelope).await else {
                 break;
             };

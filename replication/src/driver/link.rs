@@ -3,7 +3,7 @@
 //! When either end renews its certificate, the link moves to a new connection before the old one
 //! closes. The queues carry over, and the event loop notices nothing. Every process that was
 //! reported up is reported down exactly once, even if a newer process has taken its name. A shared
-//! connection is renewed by the node that opened it; the other node requests a callback.
+//! connection is renewed by the node that opened it; the other node asks it to redial.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ enum ConnectionEnd {
     Stopping,
 }
 
-/// Sends on a connection that a peer has made, once the peer has accepted this node.
+/// Sends on a connection that a peer has opened, once the peer has accepted this node.
 pub(super) async fn run_inbound(
     shared: Arc<NetworkState>,
     link: EstablishedLink,
@@ -148,7 +148,7 @@ async fn run_connections(
     }
 }
 
-/// Reads what the peer sends on a connection that this node has made, if it is used in both
+/// Reads what the peer sends on a connection that this node has opened, if it is used in both
 /// directions.
 fn spawn_reader(shared: &Arc<NetworkState>, link: &EstablishedLink) -> bool {
     if link.is_inbound || !link.peer.wire.has_one_connection() {
@@ -302,7 +302,7 @@ async fn request_renewal(shared: Arc<NetworkState>, address: SocketAddr) {
 
 /// The tasks that write on one connection.
 struct LaneWriters {
-    /// Each returns whether the peer has all that it wrote.
+    /// Each task returns whether the peer received everything that the task wrote.
     writers: JoinSet<bool>,
     stop: watch::Sender<bool>,
 }

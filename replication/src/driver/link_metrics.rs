@@ -21,7 +21,7 @@ impl LinkMetrics {
     /// Registers the counters.
     ///
     /// # Errors
-    /// The registry's error, when a name is taken.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = |name: &str, help: &str, labels: &[&str]| {
             let counter = IntCounterVec::new(Opts::new(name, help), labels)?;

@@ -14,7 +14,8 @@ const MAX_PEER_QUERIES: usize = 3;
 pub enum TicketLookup {
     /// The ticket can be used now.
     Live(Box<StoredTicket>),
-    /// Every member and every seed has confirmed that it does not have the ticket.
+    /// The id is not authentic, or every member and seed has confirmed that it does not have the
+    /// ticket.
     Unknown,
     /// It is unknown or idle on the nodes that answered, but a dead member or a silent seed may be behind a partition
     /// and have it in use (rule 38).
@@ -69,8 +70,8 @@ impl ReplicationHandle {
         }
     }
 
-    /// Rule 14: checks the ticket and every ancestor; also returns the ticket that decided the
-    /// result.
+    /// Checks the ticket and every ancestor (rule 14). Also returns the key of the ticket that
+    /// determined the result.
     fn check_locally(&self, key: &TicketKey) -> (TicketLookup, TicketKey) {
         let unknown = |key: &TicketKey| {
             if self.store.is_destroyed(key) {

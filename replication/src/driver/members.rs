@@ -72,7 +72,7 @@ impl MemberTracker {
         let mut review = tokio::time::interval(REVIEW_INTERVAL);
         let mut removals = self.shared.removals.subscribe();
         let mut banned = self.shared.config.board.banned();
-        // It may have changed since the network started.
+        // The ban list may have changed since the network started.
         banned.mark_changed();
         loop {
             let recheck_at = self.recheck_at;
@@ -98,7 +98,7 @@ impl MemberTracker {
                 }
                 Some(address) = self.gossip_targets.recv() => {
                     gossip_with(handle, address);
-                    // The new link may be that of the successor of a banned node.
+                    // The new link may belong to a node that has rejoined under a banned name.
                     if !self.shared.registry().bans().is_empty() {
                         self.refresh(&mut live).await;
                     }

@@ -1,5 +1,5 @@
-//! A transport without a network, which joins nodes of one process: every message is really encoded
-//! and decoded, and links can be cut. For tests and examples.
+//! An in-memory transport for tests and examples, which connects nodes in one process. Every
+//! message is still encoded and decoded, and links can be cut.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -60,7 +60,7 @@ impl MemoryNet {
         )
     }
 
-    /// Takes a node away without notice.
+    /// Disconnects a node abruptly.
     pub fn leave(&self, member: &Member) {
         if let Ok(mut hub) = self.hub.lock() {
             hub.inboxes.remove(member);
@@ -107,7 +107,7 @@ fn deliver(hub: &Hub, to: &Member, event: NetEvent) {
 impl Transport for MemoryTransport {
     fn report_rejection(&mut self, _: &Member, _: &'static str) {}
 
-    // No code reads it here: the engine's own heartbeats carry the phase.
+    // Not needed here: the engine's own heartbeats carry the phase.
     fn set_phase(&mut self, _: Phase) {}
 
     fn set_clock(&mut self, clock: HostClock) {

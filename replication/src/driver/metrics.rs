@@ -295,7 +295,7 @@ impl ReplicationMetrics {
     /// Registers everything.
     ///
     /// # Errors
-    /// A name is registered already.
+    /// Fails if a metric is already registered.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
         let add = Registrar { registry };
         Ok(Self {
@@ -487,7 +487,7 @@ impl ReplicationMetrics {
         let mut states = vec![member_state_label(Some(own_phase), true)];
         for peer in peers {
             let name = [peer.node.as_str()];
-            // Exists from the start, so that a first divergence shows as a rise.
+            // Create the series at 0, so that the first divergence shows as an increase.
             self.divergence.with_label_values(&name);
             self.lag.with_label_values(&name).set(seconds(peer.lag));
             self.backlog
@@ -573,7 +573,7 @@ mod tests {
         let mut previous = BTreeSet::new();
         let both = [peer("a", 1_000_000, Some(1)), peer("b", 0, Some(2))];
         metrics.refresh_peers(&mut previous, Phase::Ready, &both);
-        // A scrape at this moment holds the series as they are.
+        // Hold the series, as a concurrent scrape would.
         let lag = metrics.lag.with_label_values(&["a"]);
         let ready = metrics.members.with_label_values(&["ready"]);
         assert_eq!(ready.get(), 3);
@@ -623,7 +623,7 @@ mod tests {
                 result = Some(reply);
             }
         }
-        result.expect("a node alone answers at once")
+        result.expect("a single node replies immediately")
     }
 
     #[test]

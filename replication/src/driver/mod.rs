@@ -111,7 +111,7 @@ pub struct EventLoopParts {
     pub registry: Registry,
     /// Adjusts the engine's settings before the start.
     pub tune: Box<dyn FnOnce(&mut engine::Config) + Send>,
-    /// Key of state digests; equal on all nodes.
+    /// The hash key for entry digests. It must be the same on all nodes.
     pub digest_key: [u8; 32],
     /// The notes exchanged with other nodes. The network must use the same board.
     pub board: Arc<GossipBoard>,
@@ -137,7 +137,7 @@ pub enum DriverStartError {
 /// Generates a random incarnation.
 ///
 /// # Errors
-/// The system's random source fails.
+/// Fails if the system's random source is unavailable.
 pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
     let mut bytes = [0; 16];
     fill_random(&mut bytes)?;
@@ -147,7 +147,7 @@ pub fn fresh_incarnation() -> Result<Incarnation, std::io::Error> {
 /// Connects an engine to a transport. The returned future runs until every handle is dropped.
 ///
 /// # Errors
-/// A metric is already registered, or the system's random source fails.
+/// Fails if a metric is already registered, or the system's random source fails.
 pub fn assemble<T: Transport>(
     parts: EventLoopParts,
     transport: T,

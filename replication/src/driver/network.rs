@@ -104,7 +104,8 @@ impl Network {
     /// runtime.
     ///
     /// # Errors
-    /// [`NetworkStartError`]. No task is left running.
+    /// Fails if the port cannot be bound, or if the identity is unusable or for another node. No
+    /// task is left running.
     pub async fn start(
         config: NetworkConfig,
         identity: &NodeIdentity,
@@ -189,7 +190,7 @@ impl Network {
     /// Queues a message on its lane; never waits.
     ///
     /// # Errors
-    /// [`SendError`]; the message is not sent.
+    /// Fails if there is no link, the message is too large, or the queue is full.
     pub fn post(&self, to: &Member, message: &PeerMessage) -> Result<(), SendError> {
         self.queue(to, message.lane(), || codec::encode(message).into())
     }
@@ -217,7 +218,8 @@ impl Network {
     /// Sends a query to another node, whose release must support peer queries.
     ///
     /// # Errors
-    /// [`PeerQueryError`].
+    /// Fails if there is no link, the query is too large, or the node does not respond within
+    /// `limit`.
     pub async fn query(
         &self,
         node: &NodeName,
@@ -256,7 +258,7 @@ impl Network {
         self.shared.generation.load(Ordering::Relaxed)
     }
 
-    /// Sets the phase that hellos and gossip name from now on.
+    /// Sets the phase to announce in hellos and gossip.
     pub fn set_phase(&self, phase: Phase) {
         self.shared.phase.send_replace(phase);
     }
@@ -265,8 +267,7 @@ impl Network {
     /// replaced without interruption.
     ///
     /// # Errors
-    /// [`NetworkStartError`] if it is unusable or for another node. The old certificate stays in
-    /// use.
+    /// Fails if the certificate is unusable or for another node. The old certificate stays in use.
     pub fn set_identity(&self, identity: &NodeIdentity) -> Result<(), NetworkStartError> {
         if *identity.node() != self.shared.me.node || identity.cluster() != self.shared.cluster {
             return Err(NetworkStartError::OtherNode(identity.node().clone()));

@@ -22,7 +22,7 @@ pub(super) fn publish(board: &GossipBoard, notice: NodeNotice) {
     let _ = board.publish(NAMESPACE, &GossipNotes::from([("now".to_owned(), text)]));
 }
 
-/// The notices among the notes of the peers.
+/// Extracts each peer's notice from its gossip notes.
 pub(super) fn read_all(notes: &BTreeMap<NodeName, GossipNotes>) -> Vec<(NodeName, NodeNotice)> {
     let notices = notes.iter();
     let notices = notices.filter_map(|(node, notes)| Some((node.clone(), read(notes)?)));

@@ -40,7 +40,7 @@ impl PanicError {
     }
 }
 
-/// Runs a future to its end.
+/// Runs a future to completion.
 ///
 /// # Errors
 /// The future panicked.
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(fuse.blown().await, "panic: first");
         tx.send(7).unwrap();
         let soon = tokio::time::timeout(Duration::from_millis(20), &mut other);
-        assert!(soon.await.is_err(), "it went on");
+        assert!(soon.await.is_err(), "the task kept running after the panic");
         other.abort();
     }
 

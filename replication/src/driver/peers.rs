@@ -50,7 +50,7 @@ pub(super) struct EstablishedLink {
     pub(super) signer: Arc<NodeSigner>,
     pub(super) peer: PeerIdentity,
     pub(super) queues: [Arc<LaneQueue>; Lane::ALL.len()],
-    /// Whether the peer has made the connection.
+    /// Whether the peer opened the connection.
     pub(super) is_inbound: bool,
 }
 
@@ -260,7 +260,7 @@ impl LinkRegistry {
         linked || self.hello_permits.contains(node)
     }
 
-    /// Notes that the event loop knows of the link to this process.
+    /// Records that the event loop knows of the link to this process.
     pub(super) fn mark_reported(&mut self, member: &Member) {
         let peer = self.peers.get_mut(&member.node);
         if let Some(peer) = peer.filter(|peer| peer.member == *member) {
@@ -269,12 +269,12 @@ impl LinkRegistry {
         }
     }
 
-    /// The link to the process that has this name.
+    /// Returns the outbound link to the node's current incarnation.
     pub(super) fn link_to(&self, node: &NodeName) -> Option<OutboundLink> {
         self.peers.get(node)?.outgoing.clone()
     }
 
-    /// The link to this process.
+    /// Returns the outbound link to exactly this incarnation.
     pub(super) fn outgoing(&self, member: &Member) -> Option<OutboundLink> {
         let peer = self.peers.get(&member.node);
         peer.filter(|peer| peer.member == *member)?.outgoing.clone()
@@ -339,7 +339,7 @@ impl LinkRegistry {
         Some(Arc::clone(&peer.guard))
     }
 
-    /// The link that this process has made to this node already.
+    /// Returns the existing inbound link from `member`.
     pub(super) fn incoming(&self, member: &Member) -> Option<InboundLink> {
         let peer = self
             .peers
@@ -348,7 +348,7 @@ impl LinkRegistry {
         peer.incoming.clone()
     }
 
-    /// Whether this process still has its name here and is not banned.
+    /// Returns whether `member` is still its node's current incarnation and is not banned.
     pub(super) fn is_current(&self, member: &Member) -> bool {
         let peer = self.peers.get(&member.node);
         !self.is_banned(member) && peer.is_some_and(|peer| peer.member == *member)
@@ -363,7 +363,7 @@ impl LinkRegistry {
         }
     }
 
-    /// The other process that has this name and is still linked.
+    /// Returns another incarnation of the same node that is still connected, if any.
     pub(super) fn name_holder(&self, member: &Member) -> Option<NameHolder> {
         let peer = self
             .peers
@@ -504,7 +504,7 @@ impl LinkRegistry {
         self.own_addresses.contains(address)
     }
 
-    /// Notes that a hello was accepted at this address.
+    /// Records that a hello was accepted at this address.
     pub(super) fn mark_responded(&mut self, address: SocketAddr) {
         self.own_addresses.remove(&address);
         let had_refused = self.refusals.remove(&address).is_some();

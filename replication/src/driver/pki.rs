@@ -73,7 +73,7 @@ impl CertificateAuthority {
     /// Creates a cluster CA that is valid for `days`.
     ///
     /// # Errors
-    /// [`PkiError::ClusterName`], or key generation or signing fails.
+    /// Returns an error if the cluster name is invalid, or if key generation or signing fails.
     pub fn create(cluster: &str, now: WallMs, days: u64) -> Result<Self, PkiError> {
         if !is_cluster_name(cluster) {
             return Err(PkiError::ClusterName(cluster.to_owned()));
@@ -89,7 +89,7 @@ impl CertificateAuthority {
     /// Creates a CA for web servers, for demos and tests.
     ///
     /// # Errors
-    /// Key generation or signing fails.
+    /// Returns an error if key generation or signing fails.
     pub fn create_web(name: &str, now: WallMs, days: u64) -> Result<Self, PkiError> {
         let params = ca_params(&format!("Castor web {name}"), now, days);
         Self::generate(name, params, &PKCS_ECDSA_P256_SHA256)
@@ -116,7 +116,7 @@ impl CertificateAuthority {
     /// Loads a CA. `name` is the cluster's name, or any name for [`Self::issue_web`].
     ///
     /// # Errors
-    /// [`PkiError::InvalidCa`].
+    /// Returns [`PkiError::InvalidCa`] if the certificate or key cannot be parsed.
     pub fn from_pem(name: &str, certificate: &str, key: &str) -> Result<Self, PkiError> {
         let pair = KeyPair::from_pem(key).map_err(PkiError::InvalidCa)?;
         let issuer = Issuer::from_ca_cert_pem(certificate, pair).map_err(PkiError::InvalidCa)?;
@@ -146,7 +146,7 @@ impl CertificateAuthority {
     /// Issues the certificate of a node of this cluster, valid for `days`.
     ///
     /// # Errors
-    /// The library's error.
+    /// Returns an error if key generation or signing fails.
     pub fn issue_node(
         &self,
         node: &NodeName,
@@ -161,7 +161,7 @@ impl CertificateAuthority {
     /// applies to it.
     ///
     /// # Errors
-    /// Key generation or signing fails.
+    /// Returns an error if key generation or signing fails.
     pub fn issue_joined(
         &self,
         node: &NodeName,
@@ -177,10 +177,10 @@ impl CertificateAuthority {
         self.sign_node(&key, node, extra_names, now, days)
     }
 
-    /// As [`Self::issue_node`], for a key that exists.
+    /// Like [`Self::issue_node`], for an existing key.
     ///
     /// # Errors
-    /// [`PkiError::Key`], or the library's error.
+    /// Returns an error if the key cannot be parsed or signing fails.
     pub fn renew_node(
         &self,
         key: &str,
@@ -213,7 +213,7 @@ impl CertificateAuthority {
     /// Issues the certificate of a web server with these names or addresses, valid for `days`.
     ///
     /// # Errors
-    /// [`PkiError::Name`], or the library's error.
+    /// Returns an error if a name is invalid, or if key generation or signing fails.
     pub fn issue_web(
         &self,
         names: &[String],
@@ -227,7 +227,7 @@ impl CertificateAuthority {
     /// Like `issue_web`, for an existing key.
     ///
     /// # Errors
-    /// [`PkiError::Key`], [`PkiError::Name`], or signing fails.
+    /// Returns an error if the key cannot be parsed, a name is invalid, or signing fails.
     pub fn renew_web(
         &self,
         key: &str,

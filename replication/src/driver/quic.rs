@@ -40,7 +40,7 @@ pub(super) const CODE_REFUSED: VarInt = VarInt::from_u32(1);
 pub(super) const CODE_REPLACED: VarInt = VarInt::from_u32(2);
 /// The peer violated the protocol.
 pub(super) const CODE_PROTOCOL: VarInt = VarInt::from_u32(3);
-/// The other node has to make the connection.
+/// The other node must open the connection.
 pub(super) const CODE_CALL_BACK: VarInt = VarInt::from_u32(4);
 
 /// The number of concurrent queries per peer.
@@ -88,7 +88,7 @@ const MAX_BIDI_STREAMS: u32 = MAX_CONCURRENT_QUERIES as u32 + 4;
 /// Binds the peer port and starts QUIC on it.
 ///
 /// # Errors
-/// The operating system's error, for example that the address is in use.
+/// Fails if the socket cannot be bound, for example because the address is in use.
 pub(super) fn bind(
     environment: &NetworkEnvironment,
     listen: SocketAddr,
@@ -130,7 +130,7 @@ impl Runtime for GuardedRuntime {
 /// Settings for incoming connections, with this identity.
 ///
 /// # Errors
-/// [`IdentityError::Unusable`].
+/// Returns [`IdentityError::Unusable`] if no TLS configuration can be built from the identity.
 pub(super) fn server_config(
     identity: &NodeIdentity,
     provider: &Arc<CryptoProvider>,
@@ -150,7 +150,7 @@ pub(super) fn server_config(
 /// Settings for outgoing connections, with this identity.
 ///
 /// # Errors
-/// [`IdentityError::Unusable`].
+/// Returns [`IdentityError::Unusable`] if no TLS configuration can be built from the identity.
 pub(super) fn client_config(
     identity: &NodeIdentity,
     provider: &Arc<CryptoProvider>,
@@ -217,7 +217,7 @@ impl EndpointKeys {
         config
             .cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(key)))
             .grease_quic_bit(false);
-        // Refused only below 1,200.
+        // Fails only for a size outside QUIC's limits.
         let _ = config.max_udp_payload_size(MAX_DATAGRAM_BYTES);
         config
     }

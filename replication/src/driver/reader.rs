@@ -57,7 +57,7 @@ pub(super) struct ConnectionReader {
     progress: watch::Sender<LaneProgress>,
     /// The connection that this one takes over from.
     previous: Option<InboundLink>,
-    /// Whether the peer has made the connection.
+    /// Whether the peer opened the connection.
     is_inbound: bool,
     /// How many streams of each lane were opened.
     lanes: [usize; Lane::ALL.len()],
@@ -146,8 +146,8 @@ impl ConnectionReader {
         // the answer.
         tasks.spawn(async move { any_responds(&[connection]).await });
         let read = previous.read_to_end(HANDOVER_TIMEOUT).await;
-        // The node that made a connection for both directions closes it, once the other direction is read,
-        // too.
+        // A shared connection is closed by the node that opened it, after both directions have been
+        // read.
         if !read || !wire.has_one_connection() || !self.is_inbound {
             previous.connection.close(CODE_REPLACED, b"replaced");
             // What had arrived by then is still read.
@@ -164,7 +164,7 @@ impl ConnectionReader {
                     Ok(stream) => {
                         tasks.spawn(self.shared.fuse.guard(read_stream_kind(stream)));
                     }
-                    // Messages of a process that has lost its name, or is banned, are ignored.
+                    // Messages of a replaced or banned incarnation are ignored.
                     Err(_) if !self.shared.registry().is_current(&self.peer.member) => break,
                     Err(_) => open = false,
                 },
@@ -178,8 +178,7 @@ impl ConnectionReader {
         }
     }
 
-    /// Closes a link on which something violates the protocol: its stream can no longer be
-    /// followed.
+    /// Closes the link after a protocol violation, because the rest of the stream cannot be parsed.
     fn close_for_violation(&self, reason: &'static str) {
         self.shared.metrics.record_rejection(reason);
         let node = &self.peer.member.node;

@@ -55,7 +55,7 @@ impl PublishedRemovals {
     }
 }
 
-/// The removals that other nodes publish; from each node at most as many as there may be members.
+/// Reads the removals that other nodes publish, at most `MAX_MEMBERS` from each.
 pub(super) fn read_all<'a>(states: impl Iterator<Item = &'a NodeState>) -> BTreeSet<Member> {
     let pairs = states.flat_map(|state| state.iter_prefix(KEY_PREFIX).take(MAX_MEMBERS));
     let members = pairs.filter_map(|(key, entry)| {
@@ -124,6 +124,9 @@ mod tests {
         assert_eq!(removals.0.len(), MAX_MEMBERS);
         assert!(removals.contains(&member("n0", 7)));
         let last = format!("n{}", 2 * MAX_MEMBERS - 1);
-        assert!(removals.contains(&member(&last, 1)), "the newest is there");
+        assert!(
+            removals.contains(&member(&last, 1)),
+            "the newest removal is kept"
+        );
     }
 }

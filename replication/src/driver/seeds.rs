@@ -31,7 +31,7 @@ const LOG_AFTER: Duration = Duration::from_secs(3);
 /// A name that resolves only to this node may be a stale DNS cache entry for up to this long.
 const MAX_DNS_CACHE_AGE: Duration = Duration::from_secs(60);
 
-/// Resolves the seeds, calls them, and reports which have never answered.
+/// Resolves the seeds, dials them, and reports which have never answered.
 pub(super) async fn seed_loop(shared: Arc<NetworkState>) {
     let (mut responses, mut links) = {
         let registry = shared.registry();
@@ -151,7 +151,7 @@ fn dial_all(shared: &NetworkState, addresses: &[SocketAddr]) {
 struct ResolvedName {
     text: String,
     addresses: Vec<SocketAddr>,
-    /// Why the last look-up failed, so that it is logged once.
+    /// Why the last lookup failed, so that it is logged once.
     last_error: Option<String>,
     is_pending: bool,
 }
@@ -172,7 +172,7 @@ impl ResolvedName {
         is_name && self.addresses.is_empty() && self.last_error.is_none()
     }
 
-    /// A failed look-up keeps the addresses of the last one.
+    /// Records the result of a lookup. A failure keeps the previous addresses.
     fn set_result(&mut self, result: LookupResult) {
         self.is_pending = false;
         match result.map_err(|error| error.to_string()) {

@@ -55,7 +55,7 @@ pub struct MemberInfo {
     pub upgrade: UpgradeState,
 }
 
-/// A message of gossip and the advertised address of its sender.
+/// A gossip message and the advertised address of its sender.
 pub(super) type ReceivedGossip = (SocketAddr, ChitchatMessage);
 
 /// The TLS configuration and signing key of the current certificate.
@@ -90,7 +90,7 @@ pub(super) struct NetworkState {
     pub(super) gossip_now: mpsc::Sender<SocketAddr>,
     pub(super) members: watch::Sender<Vec<MemberInfo>>,
     pub(super) last_heard: LastHeard,
-    /// The start time by which gossip knows this process; rises when gossip starts again.
+    /// The start time by which gossip knows this process; incremented when gossip restarts.
     pub(super) generation: AtomicU64,
     /// The latest version of this process's gossip state.
     pub(super) gossip_version: AtomicU64,

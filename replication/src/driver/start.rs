@@ -1,4 +1,4 @@
-//! Runs one node's replication on its own thread: network, engine and handle put together.
+//! Assembles one node's network, engine and handle, and runs them on a dedicated thread.
 
 use std::io;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ impl ReplicationSettings {
     /// Builds the network and engine parameters for a new incarnation.
     ///
     /// # Errors
-    /// The system's random source fails.
+    /// Fails if the system's random source is unavailable.
     pub fn into_parts(self) -> io::Result<(NetworkConfig, EventLoopParts)> {
         let me = Member {
             node: self.node,
@@ -102,13 +102,13 @@ pub fn digest_key(cluster: &str) -> [u8; 32] {
 /// Why a node's replication does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterStartError {
-    /// An error of the port, the certificate or gossip.
+    /// The port cannot be bound, or the certificate is unusable.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// An error of the metrics or the random source.
+    /// A metric cannot be registered, or the random source failed.
     #[error(transparent)]
     Driver(#[from] super::DriverStartError),
-    /// The operating system refuses a thread or randomness.
+    /// The operating system could not provide a thread or random bytes.
     #[error("{0}")]
     System(#[from] io::Error),
     /// The thread ended before replication started.
@@ -137,7 +137,7 @@ impl Cluster {
     /// dialed.
     ///
     /// # Errors
-    /// [`ClusterStartError`]. Nothing is left running.
+    /// Fails if the network, the engine or the thread cannot be started. Nothing is left running.
     pub async fn start(settings: ReplicationSettings) -> Result<Self, ClusterStartError> {
         let identity = Arc::clone(&settings.identity);
         let (config, parts) = settings.into_parts()?;
@@ -148,7 +148,7 @@ impl Cluster {
     /// as a new incarnation, keeping its tickets and its handle.
     ///
     /// # Errors
-    /// [`ClusterStartError`]. Nothing is left running.
+    /// Fails if the network, the engine or the thread cannot be started. Nothing is left running.
     pub async fn run(
         config: NetworkConfig,
         identity: Arc<NodeIdentity>,
@@ -243,7 +243,8 @@ impl NetworkHandle {
     /// Sends a query to another node.
     ///
     /// # Errors
-    /// [`PeerQueryError`].
+    /// Fails if there is no link, the query is too large, or the node does not respond within
+    /// `limit`.
     pub async fn query(
         &self,
         node: &NodeName,
@@ -271,7 +272,7 @@ impl NetworkHandle {
     /// Switches to a renewed certificate; see [`Network::set_identity`].
     ///
     /// # Errors
-    /// The certificate is unusable or for another node. The old one stays in use.
+    /// Fails if the certificate is unusable or for another node. The old one stays in use.
     pub fn set_identity(&self, identity: Arc<NodeIdentity>) -> Result<(), NetworkError> {
         if let Some(network) = &*self.network.load() {
             network.set_identity(&identity)?;
@@ -287,7 +288,7 @@ enum RunOutcome {
     Stopped,
     /// The engine panicked, or could not start.
     EngineFailed(String),
-    /// A task of the network panicked, perhaps while it held a lock of QUIC's.
+    /// A task of the network panicked, perhaps while it held one of QUIC's locks.
     NetworkPanicked(String),
     /// The other nodes have another ticket time, and this node continues with theirs.
     ClockOverruled,
@@ -325,7 +326,7 @@ impl Supervisor {
                 // process.
                 std::mem::forget(runtime);
             } else {
-                // A DNS look-up that hangs must not delay the next run, or the exit.
+                // A DNS lookup that hangs must not delay the next run, or the exit.
                 runtime.shutdown_background();
             }
             let why = match outcome {

@@ -129,7 +129,8 @@ impl NodeIdentity {
     /// Reads and checks the three PEM files of a node; `now` is the wall clock.
     ///
     /// # Errors
-    /// [`IdentityError`], which says what to do about it.
+    /// Fails if a file cannot be parsed, or if the certificate is not currently valid for this key,
+    /// CA, cluster and node.
     pub fn from_pem(
         pem: &IdentityPem<'_>,
         cluster: &str,
@@ -205,10 +206,10 @@ impl NodeIdentity {
         &self.signer
     }
 
-    /// TLS settings for connections that peers make.
+    /// Builds the TLS configuration for incoming connections.
     ///
     /// # Errors
-    /// [`IdentityError::Unusable`] when the TLS library refuses what the earlier checks accepted.
+    /// Returns [`IdentityError::Unusable`] if rustls rejects the certificate or key.
     pub fn server_config(
         &self,
         provider: &Arc<CryptoProvider>,
@@ -231,10 +232,10 @@ impl NodeIdentity {
         Ok(config)
     }
 
-    /// TLS settings for connections that this node makes.
+    /// Builds the TLS configuration for outgoing connections.
     ///
     /// # Errors
-    /// [`IdentityError::Unusable`] when the TLS library refuses what the earlier checks accepted.
+    /// Returns [`IdentityError::Unusable`] if rustls rejects the certificate or key.
     pub fn client_config(
         &self,
         provider: &Arc<CryptoProvider>,
@@ -290,7 +291,7 @@ impl CertificateDetails {
     /// Reads a certificate; does not check whether it can be trusted.
     ///
     /// # Errors
-    /// [`IdentityError::Unreadable`].
+    /// Returns [`IdentityError::Unreadable`] if the certificate cannot be parsed.
     pub fn read(der: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let unreadable = |error: &dyn fmt::Display| IdentityError::Unreadable(error.to_string());
         let (_, certificate) = parse_x509_certificate(der).map_err(|error| unreadable(&error))?;

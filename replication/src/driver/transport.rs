@@ -18,7 +18,7 @@ pub enum NetEvent {
     WireNegotiated(Member, WireVersion),
     /// The link to this member is gone.
     LinkDown(Member),
-    /// Messages of a member, authenticated.
+    /// Authenticated messages from a member.
     Messages(Member, Vec<PeerMessage>),
     /// The whole list of other nodes that gossip knows.
     Gossip(Vec<GossipMember>),
@@ -41,7 +41,7 @@ pub trait Transport: Send + 'static {
     /// Reports that the engine refused a message of this member.
     fn report_rejection(&mut self, from: &Member, reason: &'static str);
 
-    /// Sets the phase that hellos and gossip name from now on.
+    /// Sets the phase to announce in hellos and gossip.
     fn set_phase(&mut self, phase: Phase);
 
     /// Sets what gossip publishes about this node's time from now on.

@@ -107,7 +107,7 @@ async fn wait_ready(handle: &ReplicationHandle) {
 /// Returns when every node sees the others ready over its own links, and gossip knows them.
 async fn wait_fully_meshed(nodes: &[&Cluster]) {
     use castor_proto::message::Phase;
-    wait_until("the cluster is whole", async || {
+    wait_until("the cluster is fully meshed", async || {
         for node in nodes {
             let status = node.handle().status().await.unwrap();
             let linked = status
@@ -260,14 +260,18 @@ async fn removed_node_is_forgotten_everywhere_and_can_rejoin() {
     let gone = nodes.remove(2);
     let (name, port) = (gone.handle().node().clone(), gone.advertise().port());
     let early = nodes[0].handle().remove_member(name.clone()).await;
-    assert_eq!(early.unwrap(), MemberRemoval::StillPresent, "it is alive");
+    assert_eq!(
+        early.unwrap(),
+        MemberRemoval::StillPresent,
+        "a live node cannot be removed"
+    );
     gone.shutdown().await;
-    wait_until("the node is missed and then removed", async || {
+    wait_until("the stopped node can be removed", async || {
         let removal = nodes[0].handle().remove_member(name.clone()).await;
         matches!(removal.unwrap(), MemberRemoval::Done(_))
     })
     .await;
-    wait_until("all have forgotten it", async || {
+    wait_until("all nodes have forgotten the removed node", async || {
         !knows_member(&nodes[0], &name).await && !knows_member(&nodes[1], &name).await
     })
     .await;
@@ -339,7 +343,7 @@ async fn check_mixed_versions(version: WireVersion) {
             .iter()
             .all(|(_, wire)| *wire == CURRENT)
     );
-    wait_until("it goes round", async || {
+    wait_until("the upgraded node completes digest rounds", async || {
         let stats = upgraded.handle().stats();
         stats.rounds.load(std::sync::atomic::Ordering::Relaxed) > 1
     })
@@ -351,7 +355,8 @@ async fn node_without_seeds_is_ready_within_a_second() {
     let fixture = ClusterFixture::new();
     let node = fixture.start("node-a", 0).await;
     let soon = tokio::time::timeout(Duration::from_secs(1), wait_ready(node.handle()));
-    soon.await.expect("ready when there is nobody to wait for");
+    soon.await
+        .expect("a node without seeds is ready immediately");
     let forged = "ST-1-aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa-AAAA";
     let forged = TicketId::parse(forged).unwrap();
     let outcome = node.handle().claim(&forged, ClaimId([1; 16])).await;

@@ -36,7 +36,10 @@ impl AsyncUdpSocket for PanickingSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        assert!(!self.trigger.swap(false, Ordering::Relaxed), "it breaks");
+        assert!(
+            !self.trigger.swap(false, Ordering::Relaxed),
+            "injected panic"
+        );
         self.socket.try_send(transmit)
     }
 

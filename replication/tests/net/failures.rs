@@ -1,4 +1,4 @@
-//! Tests processes that die, stop, and come back.
+//! Tests processes that crash, freeze and restart.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -154,7 +154,7 @@ fn duplicate_name_is_refused_with_holder_address() {
     let address = nodes[0].address();
     let mut duplicate = fixture.start("n1", &[nodes[1].address()]);
     let start = Instant::now();
-    let reason = duplicate.expect("fatal", TIMEOUT, |event| match event {
+    let reason = duplicate.expect("fatal error", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         NetEvent::LinkUp(member) => panic!("linked to {member:?}"),
         _ => None,
@@ -162,7 +162,7 @@ fn duplicate_name_is_refused_with_holder_address() {
     assert!(reason.contains(&address.to_string()), "{reason}");
     assert!(
         start.elapsed() >= Duration::from_secs(2),
-        "retried for the detection time"
+        "the duplicate retries before it gives up"
     );
     assert!(nodes[1].metrics.rejected_count("name_in_use") > 1);
     nodes[0].network.post(&peer, &stream_message(1)).unwrap();
@@ -184,7 +184,7 @@ fn frozen_process_loses_its_name_and_exits_on_waking() {
     successor.wait_linked(&peer);
     drop(thaw);
     let mut woken = frozen;
-    let reason = woken.expect("fatal", TIMEOUT, |event| match event {
+    let reason = woken.expect("fatal error", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         _ => None,
     });
@@ -205,11 +205,11 @@ fn replaced_process_is_reported_down() {
     let mut successor = fixture.start("n1", &[nodes[0].address()]);
     let (old, new) = (frozen.me.clone(), successor.me.clone());
     let (mut down, mut up) = (false, false);
-    nodes[0].expect("change of processes", TIMEOUT, |event| {
+    nodes[0].expect("link handover to the new process", TIMEOUT, |event| {
         match event {
             NetEvent::LinkDown(member) if member == old => down = true,
             NetEvent::LinkUp(member) if member == new => up = true,
-            NetEvent::LinkDown(member) => panic!("{member:?} is up"),
+            NetEvent::LinkDown(member) => panic!("the link to {member:?} went down"),
             _ => {}
         }
         (down && up).then_some(())
@@ -285,7 +285,7 @@ fn refusing_seed_still_counts_as_silent() {
     });
     // A "name in use" refusal is not a response either.
     let mut duplicate = other.start("n2", &[node.address()]);
-    duplicate.expect("fatal", TIMEOUT, |event| match event {
+    duplicate.expect("fatal error", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         NetEvent::Seeds(SeedStatus { silent: 0, .. }) => panic!("a refusal counted as an answer"),
         _ => None,

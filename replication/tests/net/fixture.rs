@@ -157,7 +157,7 @@ impl TestProcess {
         let found = runtime().block_on(async {
             let search = async {
                 loop {
-                    let event = events.recv().await.expect("the network has ended");
+                    let event = events.recv().await.expect("the network is running");
                     track_links(linked, &event);
                     if let Some(found) = matcher(event) {
                         return found;
@@ -169,7 +169,7 @@ impl TestProcess {
         found.unwrap_or_else(|_| panic!("{}: no {description} within {limit:?}", self.me.node))
     }
 
-    /// Checks that no event that `unwanted` recognises arrives for this long.
+    /// Asserts that no event matching `unwanted` arrives within `limit`.
     pub(crate) fn expect_none(
         &mut self,
         limit: Duration,
@@ -180,7 +180,7 @@ impl TestProcess {
         let found = runtime().block_on(async {
             let search = async {
                 loop {
-                    let event = events.recv().await.expect("the network has ended");
+                    let event = events.recv().await.expect("the network is running");
                     track_links(linked, &event);
                     if unwanted(&event) {
                         return event;

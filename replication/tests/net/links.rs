@@ -72,7 +72,10 @@ fn stream_lane_keeps_order_under_load() {
     }
     let received = nodes[1].receive(&from, 10_000);
     let expected: Vec<PeerMessage> = (0..10_000).map(stream_message).collect();
-    assert!(received == expected, "lost, doubled or out of order");
+    assert!(
+        received == expected,
+        "messages were lost, duplicated or reordered"
+    );
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn slow_receiver_causes_backpressure_without_loss() {
     while full < 1_000 {
         assert!(
             Instant::now() < deadline,
-            "{sent} messages of 64 KiB found room"
+            "{sent} messages of 64 KiB were queued without backpressure"
         );
         match nodes[0].network.post(&to, &message(sent)) {
             Ok(()) => {
@@ -106,8 +109,8 @@ fn slow_receiver_causes_backpressure_without_loss() {
             Err(error) => panic!("{error}"),
         }
     }
-    // The queue (8 MiB), what QUIC has under way, and the waiting events: all are limited.
-    assert!(sent < 256 * 8 * 2, "{sent} messages of 64 KiB under way");
+    // The lane's queue (8 MiB), QUIC's windows and the event queue are all bounded.
+    assert!(sent < 256 * 8 * 2, "{sent} messages of 64 KiB in flight");
     let received = nodes[1].receive(&from, sent as usize);
     let mut numbers: Vec<u64> = received
         .iter()
@@ -158,7 +161,7 @@ fn key_rotation_does_not_interrupt_links() {
     for node in &mut nodes {
         node.network.set_ring(ring(None, key(1), Some(key(2))));
     }
-    // The sender has the new keys before the receiver, as in every change of keys.
+    // The sender has the new keys before the receiver, as can happen in any key rotation.
     nodes[0].network.set_ring(ring(Some(key(1)), key(2), None));
     nodes[0].network.post(&to, &stream_message(2)).unwrap();
     assert_eq!(nodes[1].receive(&from, 1), [stream_message(2)]);
@@ -204,10 +207,11 @@ fn graceful_shutdown_is_noticed_immediately() {
     let network = leaving.network.clone();
     let runtime = leaving.runtime.as_ref().unwrap();
     runtime.block_on(network.shutdown());
-    // Different tasks report the two events, so they come in either order. The engine ignores deltas that follow
-    // `LinkDown`, as it does at any break of a link: a write that must last has waited for its acknowledgement.
+    // Different tasks report the two events, so they come in either order. The engine ignores
+    // deltas that follow `LinkDown`, as it does at any break of a link: a write that must survive
+    // has already waited for its acknowledgment.
     let (mut is_delivered, mut is_down) = (false, false);
-    let description = "the queued message and the farewell";
+    let description = "queued message and LinkDown event";
     nodes[0].expect(description, Duration::from_secs(1), |event| {
         match event {
             NetEvent::Messages(_, messages) => {
@@ -233,8 +237,8 @@ fn banned_node_is_refused_with_reason() {
         NetEvent::LinkDown(member) if member == *peer => Some(()),
         _ => None,
     };
-    nodes[0].expect("end of the link", TIMEOUT, |event| down(event, &second));
-    let reason = nodes[1].expect("end of the process", TIMEOUT, |event| match event {
+    nodes[0].expect("LinkDown event", TIMEOUT, |event| down(event, &second));
+    let reason = nodes[1].expect("fatal error", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         _ => None,
     });

@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 #![expect(
     clippy::disallowed_methods,
-    reason = "what is tested takes real time, so real time is measured"
+    reason = "these tests use real sockets, so they need the real clock"
 )]
 
 mod failures;

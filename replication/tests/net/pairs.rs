@@ -26,7 +26,7 @@ use crate::fixture::{
     stream_message,
 };
 
-/// A node that speaks wire versions up to this one.
+/// Starts a node that supports wire versions up to `max_wire`.
 fn start(
     fixture: &NetFixture,
     node: &str,
@@ -168,10 +168,10 @@ fn finishing_upgrade_disconnects_and_stops_older_node() {
         assert_linked(&mut nodes, 2);
         let [first, second] = &mut nodes;
         first.network.set_upgrade(UpgradeState::Finished);
-        first.expect("end of the link", TIMEOUT, |event| {
+        first.expect("LinkDown event", TIMEOUT, |event| {
             matches!(event, NetEvent::LinkDown(_)).then_some(())
         });
-        let reason = second.expect("end", TIMEOUT, |event| match event {
+        let reason = second.expect("fatal error", TIMEOUT, |event| match event {
             NetEvent::Fatal(reason) => Some(reason),
             _ => None,
         });
@@ -205,12 +205,14 @@ fn too_new_peer_stops_only_nodes_that_would_start_alone() {
         let mut dialer = fixture.start_with(dialer);
         let is_fatal = |event: &NetEvent| matches!(event, NetEvent::Fatal(_));
         let Some(refusals) = refusals else {
-            dialer.expect("end", TIMEOUT, |event| is_fatal(&event).then_some(()));
+            dialer.expect("fatal error", TIMEOUT, |event| {
+                is_fatal(&event).then_some(())
+            });
             continue;
         };
         let deadline = Instant::now() + TIMEOUT;
         while too_new.metrics.rejected_count("version") < refused + refusals {
-            assert!(Instant::now() < deadline, "it is called again");
+            assert!(Instant::now() < deadline, "the node stopped redialing");
             std::thread::sleep(POLL_INTERVAL);
         }
         dialer.expect_none(Duration::from_millis(1), is_fatal);
@@ -229,7 +231,7 @@ fn node_that_skips_release_stops_and_reports_versions() {
     let (min, max) = (CURRENT.number() + 2, CURRENT.number() + 3);
     newcomer.wire = VersionRange { min, max };
     let mut newcomer = fixture.start_with(newcomer);
-    let reason = newcomer.expect("end", TIMEOUT, |event| match event {
+    let reason = newcomer.expect("fatal error", TIMEOUT, |event| match event {
         NetEvent::Fatal(reason) => Some(reason),
         _ => None,
     });
@@ -261,7 +263,7 @@ fn node_without_seeds_is_found_after_restart() {
     }
 }
 
-/// Renews certificates while both nodes send; no message may be lost, doubled or reordered.
+/// Renews certificates while both nodes send; no message may be lost, duplicated or reordered.
 fn check_renewal(newest: WireVersion, connections: usize, renewed: &[usize]) {
     let fixture = NetFixture::new("blue");
     let loopback = ([127, 0, 0, 1], 0).into();
@@ -296,7 +298,10 @@ fn check_renewal(newest: WireVersion, connections: usize, renewed: &[usize]) {
         while received[to].len() < expected.len() {
             receive(&mut nodes[to], &members[from], &mut received[to]);
         }
-        assert!(received[to] == expected, "lost, doubled or out of order");
+        assert!(
+            received[to] == expected,
+            "messages were lost, duplicated or reordered"
+        );
         assert_eq!(nodes[to].metrics.rejected_count("replay"), 0);
     }
     assert_linked(&mut nodes, connections);
@@ -431,7 +436,7 @@ fn one_way_and_two_way_partitions_are_detected_and_heal() {
         };
         set(cut);
         for node in &mut nodes {
-            node.expect("end of the link", TIMEOUT, |event| match event {
+            node.expect("LinkDown event", TIMEOUT, |event| match event {
                 NetEvent::LinkDown(_) => Some(()),
                 _ => None,
             });

@@ -50,11 +50,11 @@ fn node_from_other_ca_is_refused_and_counted() {
     });
     assert!(
         nodes[0].metrics.rejected_count("tls") > 0,
-        "counted where it knocked"
+        "the listener counts the rejection"
     );
     assert!(
         rogue.metrics.rejected_count("tls") > 0,
-        "and where it came from"
+        "the dialer counts the rejection"
     );
     assert_healthy(&mut nodes);
 }
@@ -457,14 +457,14 @@ fn repeated_invalid_envelopes_are_reported_once() {
     for _ in 0..20 {
         raw.write(&mut lane, &forge(&raw, foreign()));
     }
-    let member = nodes[0].expect("a report", TIMEOUT, |event| match event {
+    let member = nodes[0].expect("violation event", TIMEOUT, |event| match event {
         NetEvent::Violation(member, "sender") => Some(member),
         _ => None,
     });
     assert_eq!(
         member.node,
         name("m9"),
-        "who broke the rule, not whom it named"
+        "the real sender is reported, not the forged one"
     );
     nodes[0].expect_rejections("sender", 27);
     nodes[0].expect_none(Duration::from_millis(300), violation);
@@ -526,7 +526,7 @@ fn reflected_envelope_is_rejected() {
 fn callback_request_connection_is_not_read() {
     let fixture = NetFixture::new("blue");
     let mut nodes = fixture.cluster(2);
-    // The node with the smaller name makes the connection, and this is the larger one.
+    // This peer has the higher name, so its connection is only a callback request.
     let raw = RawPeer::join(&fixture, "n9", nodes[0].address());
     let mut lane = raw.open(Lane::Stream as u8);
     let good = framed(&raw.envelope("n1", 5, Overrides::default()));
@@ -579,7 +579,8 @@ fn gossip_echo_keeps_link_but_newer_version_closes_it() {
         frame.extend(delta);
         raw.write(&mut gossip, &frame);
     };
-    // Incarnation, phase and wire versions: three changes at least.
+    // The node has published its incarnation, phase and wire versions, so its gossip version is at
+    // least 3.
     send(3);
     let down = |event: &NetEvent| matches!(event, NetEvent::LinkDown(_));
     nodes[0].expect_none(Duration::from_millis(300), down);

@@ -63,7 +63,7 @@ impl SimHttpClient {
         })
     }
 
-    /// The open connection, when it can still take a request, or a new one.
+    /// Returns the open connection if it is still usable, and otherwise a new one.
     async fn sender(&mut self, node: usize) -> Result<SendRequest<Full<Bytes>>, CallError> {
         if let Some(mut existing) = self.connections[node].take()
             && existing.ready().await.is_ok()

@@ -96,7 +96,7 @@ impl ConfigFiles {
         }
     }
 
-    /// A file of the folder.
+    /// Returns the path of a file in the folder.
     pub fn path(&self, name: &str) -> std::path::PathBuf {
         Path::join(self.0.path(), name)
     }

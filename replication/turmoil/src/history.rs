@@ -88,7 +88,12 @@ impl RunHistory {
 
     fn push(&mut self, at: u64, line: HistoryLine) {
         let number = self.lines.len() as u64 + 2;
-        trace::event_at(at, &line.to_json(number).expect("a line"));
+        trace::event_at(
+            at,
+            &line
+                .to_json(number)
+                .expect("a history line can be serialized"),
+        );
         self.lines.push(line);
     }
 
@@ -153,13 +158,22 @@ mod tests {
 
     #[test]
     fn double_validation_is_detected() {
-        assert_eq!(history_with(&["ada"]).check().expect("a verdict"), [""; 0]);
-        let violations = history_with(&["ada", "ada"]).check().expect("a verdict");
+        assert_eq!(
+            history_with(&["ada"])
+                .check()
+                .expect("the history can be checked"),
+            [""; 0]
+        );
+        let violations = history_with(&["ada", "ada"])
+            .check()
+            .expect("the history can be checked");
         assert!(
             violations.iter().any(|rule| rule.starts_with("S1")),
             "{violations:?}"
         );
-        let violations = history_with(&["bob"]).check().expect("a verdict");
+        let violations = history_with(&["bob"])
+            .check()
+            .expect("the history can be checked");
         assert!(
             violations.iter().any(|rule| rule.starts_with("S5")),
             "{violations:?}"

@@ -29,7 +29,7 @@ use crate::clock::START_WALL_MS;
 use crate::files::ConfigFiles;
 use crate::{provider, socket, tcp};
 
-/// Nodes of a cluster.
+/// The number of nodes in the cluster.
 pub const NODES: usize = 3;
 pub const PEER_PORT: u16 = 8445;
 pub const HTTP_PORT: u16 = 8443;
@@ -136,7 +136,7 @@ fn load_config(
     Ok(checked)
 }
 
-/// Waits for a short simulated time.
+/// Sleeps in simulated time.
 pub async fn sleep_ms(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }

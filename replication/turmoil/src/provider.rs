@@ -1,8 +1,8 @@
-//! The algorithms of TLS, with random numbers from the seed.
+//! A deterministic TLS crypto provider, seeded per run.
 //!
 //! aws-lc's random source cannot be replaced. In TLS 1.3 with Ed25519 certificates, only the random
 //! values of a handshake and the key exchange use it, so these two are replaced; ciphers, hashes,
-//! signatures and the checking of certificates are the server's.
+//! signatures and certificate verification are the same as in production.
 
 use std::sync::Arc;
 

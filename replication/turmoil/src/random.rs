@@ -33,7 +33,7 @@ pub fn fill(buffer: &mut [u8]) -> bool {
 /// A number below `end`.
 pub fn below(end: u64) -> u64 {
     let mut bytes = [0; 8];
-    assert!(fill(&mut bytes), "a thread without a seed");
+    assert!(fill(&mut bytes), "this thread has no seed");
     u64::from_le_bytes(bytes) % end.max(1)
 }
 

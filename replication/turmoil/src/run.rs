@@ -50,7 +50,7 @@ enum FaultAction {
     Bounce(usize),
 }
 
-/// The faults of a run, in order of time: two, one after the other, each with its end.
+/// Returns two consecutive faults, each followed by the action that reverts it.
 fn fault_schedule() -> Vec<(Duration, FaultAction)> {
     let at = |milliseconds: u64| Duration::from_millis(milliseconds);
     let mut schedule = Vec::new();

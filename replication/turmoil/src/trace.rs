@@ -13,7 +13,7 @@ struct Trace {
 /// Numbers of events and datagrams.
 #[derive(Clone, Copy, Default)]
 pub struct TraceCounts {
-    /// Lines of [`event`].
+    /// Events recorded.
     pub events: u64,
     /// Datagrams sent.
     pub datagrams: u64,
@@ -47,12 +47,12 @@ fn with_trace(record: impl FnOnce(&mut Trace)) {
     });
 }
 
-/// Records an event that requests can see.
+/// Records an event at the current simulated time.
 pub fn event(text: &str) {
     event_at(now(), text);
 }
 
-/// Records a fault, or its end, at this many simulated microseconds.
+/// Records an event at the given simulated time.
 pub fn event_at(micros: u64, text: &str) {
     let line = format!("{micros:>11} {text}\n");
     with_trace(|trace| {
@@ -76,7 +76,7 @@ pub fn datagram(to: SocketAddr, contents: &[u8]) {
 
 /// Ends the trace: the digest of the events, the digest of the datagrams, and how many there were.
 pub fn end() -> (String, String, TraceCounts) {
-    let trace = TRACE.take().expect("begun");
+    let trace = TRACE.take().expect("the trace was started");
     let short = |hasher: &blake3::Hasher| hasher.finalize().to_hex()[..16].to_owned();
     (short(&trace.events), short(&trace.datagrams), trace.counts)
 }

@@ -172,7 +172,7 @@ impl SimUser {
                 401 if wrong => CallOutcome::Fail("401".to_owned()),
                 0 | 500..=599 => CallOutcome::Unknown,
                 other => {
-                    state.record_violation(format!("signing in is answered {other}"));
+                    state.record_violation(format!("login returned status {other}"));
                     CallOutcome::Unknown
                 }
             };
@@ -180,7 +180,7 @@ impl SimUser {
             return;
         };
         if wrong {
-            state.record_violation(format!("{user} signed in with a wrong password"));
+            state.record_violation(format!("{user} logged in with a wrong password"));
         }
         let name = state.history.new_session();
         state
@@ -243,7 +243,10 @@ impl SimUser {
         };
         let pending = self.state.borrow_mut().history.begin(node, issue);
         let mut call = HttpRequest::get(cas::login_url(&base_url(node), &service));
-        let cookie = session.cookie.parse().expect("a cookie");
+        let cookie = session
+            .cookie
+            .parse()
+            .expect("the cookie is a valid header value");
         call.headers.insert(header::COOKIE, cookie);
         let response = self.client.call(node, call).await;
         let mut state = self.state.borrow_mut();
@@ -304,7 +307,10 @@ impl SimUser {
         };
         let pending = self.state.borrow_mut().history.begin(node, logout);
         let mut call = HttpRequest::get(format!("{}/logout", base_url(node)));
-        let cookie = session.cookie.parse().expect("a cookie");
+        let cookie = session
+            .cookie
+            .parse()
+            .expect("the cookie is a valid header value");
         call.headers.insert(header::COOKIE, cookie);
         let outcome = match self.client.call(node, call).await {
             Ok(response) if response.status.is_success() => CallOutcome::Ok(String::new()),
@@ -343,7 +349,7 @@ pub fn check_final_state(state: &SharedRunState) -> Result<(), crate::node::BoxE
         state.record_violation(violation);
     }
     if state.verify_cursor < state.sessions.len() * NODES {
-        state.record_violation("not every session was asked for".to_owned());
+        state.record_violation("not every session was verified".to_owned());
     }
     let nodes = state.nodes.clone();
     let mut stores: Vec<Vec<Entry>> = Vec::new();
@@ -354,7 +360,7 @@ pub fn check_final_state(state: &SharedRunState) -> Result<(), crate::node::BoxE
         };
         let health = state.health[index];
         if health != Some(HEALTHY) {
-            state.record_violation(format!("n{index} is not whole: {health:?}"));
+            state.record_violation(format!("n{index} is not healthy: {health:?}"));
         }
         let mut entries = Vec::new();
         node.handle.store().visit_all(&mut |entry| {
@@ -383,7 +389,7 @@ mod tests {
     #[test]
     fn stopped_node_at_end_is_detected() {
         let state = SharedRunState::default();
-        check_final_state(&state).expect("judged");
+        check_final_state(&state).expect("the history can be checked");
         let violations = &state.borrow().violations;
         for index in 0..NODES {
             let expected = format!("n{index} does not run");

@@ -101,7 +101,8 @@ impl LoadWorker {
         Some(PreparedItem::Ticket(index, ticket))
     }
 
-    /// `plan` is `None` during the warmup, which is not measured.
+    /// Validates the tickets or ends the sessions. `plan` is `None` during the warmup, which is not
+    /// measured.
     async fn consume_batch(
         mut self,
         items: Vec<PreparedItem>,

@@ -125,7 +125,7 @@ pub struct LoadPlan {
 }
 
 impl LoadPlan {
-    /// Reports one completed operation with `wrong` incorrect responses.
+    /// Reports one completed operation and the number of incorrect responses that it received.
     fn report_progress(&self, wrong: u64) {
         if let Some(progress) = &self.progress {
             progress.advance(1);

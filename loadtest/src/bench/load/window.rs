@@ -95,7 +95,7 @@ mod tests {
         clock::sleep_until(window.measure_until).await;
         assert!(window.schedule.next_slot().await.is_none());
         let unsent = window.unsent(clock::monotonic());
-        assert_eq!(unsent.len(), 20, "those of the time before do not count");
+        assert_eq!(unsent.len(), 20, "warmup operations are not counted");
         assert_eq!(unsent.first(), Some(&(Duration::from_millis(20), 1)));
         assert_eq!(
             window.measured_time(clock::monotonic()),

@@ -159,8 +159,7 @@ impl LoadWorker {
         }
     }
 
-    /// Records a correct response with latency `time`. Returns whether it belongs to the
-    /// measurement.
+    /// Records a correct response and its latency. Returns whether it belongs to the measurement.
     fn record_success(
         &mut self,
         window: &MeasuredWindow,
@@ -240,7 +239,8 @@ impl LoadWorker {
         true
     }
 
-    /// Workers start with different servers and services.
+    /// Returns the index of this worker's first operation, so that workers start with different
+    /// servers and services.
     pub(super) fn first_index(&self) -> u64 {
         u64::try_from(self.number).unwrap_or(0)
     }
@@ -274,7 +274,7 @@ impl LoadWorker {
         is_correct
     }
 
-    /// Creating the session is not part of the measurement.
+    /// Creates a session and ends it. Only the logout is timed.
     async fn measure_logout(&mut self, window: &MeasuredWindow, slot: ScheduleSlot) -> bool {
         let start_delay = clock::since(slot.due);
         let Some(user) = self.create_session().await else {

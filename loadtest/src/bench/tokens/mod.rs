@@ -45,7 +45,7 @@ const NODES: usize = 3;
 const SIGNATURE_SAMPLES: u32 = 1_000;
 /// A code exchange may cost one validation plus this many RSA signatures.
 const MAX_RSA_SIGNATURES: f64 = 1.2;
-/// With P-256, it may cost this many validations.
+/// With P-256, a code exchange may cost this many validations.
 const MAX_P256_VALIDATIONS: f64 = 1.2;
 /// The share of the baseline rate that `userinfo` and introspection should reach.
 const MIN_BASELINE_SHARE: f64 = 0.5;

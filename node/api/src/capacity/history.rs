@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::HistoryStatus;
 
-/// Milliseconds of an hour.
+/// The number of milliseconds in an hour.
 pub const HOUR_MS: u64 = 3_600_000;
 /// How many hours a node keeps: 90 days.
 pub const MAX_HISTORY_HOURS: u32 = 90 * 24;
@@ -32,7 +32,7 @@ pub struct HourlyPeaks {
     pub password_cpu: u32,
     /// Resident memory in MiB.
     pub memory: u32,
-    /// MiB of all tickets, as the node estimates them; 0 if not measured.
+    /// The estimated total size of all tickets in MiB, or 0 if not measured.
     pub ticket_memory: u32,
     /// This node's rates, extrapolated to all nodes that were neither draining nor starting. The
     /// values do not rise while the node carries the load of a restarting peer. They are in the
@@ -111,7 +111,7 @@ pub struct ResourceLimit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MachineLimits {
-    /// The same for all nodes under one kernel.
+    /// Identifies the machine. Nodes that share a kernel report the same id.
     pub id: String,
     /// In millicores.
     pub processors: Vec<ResourceLimit>,

@@ -50,8 +50,8 @@ impl ClusterLoad {
                 .max()
                 .unwrap_or_default()
         };
-        // A node that served then may since have died or been replaced or removed. Use the mean of
-        // the others for it.
+        // A node that was serving in that hour may be gone, along with its history. Substitute the
+        // mean of the other nodes.
         let scale = (f64::from(max(|hour| hour.nodes)) / peaks.len() as f64).max(1.0);
         let sum = |field: &dyn Fn(&HourlyPeaks) -> u32| {
             peaks.iter().map(|hour| f64::from(field(hour))).sum::<f64>() * scale

@@ -133,31 +133,31 @@ fn verdict_follows_peak_after_worst_failure() {
     for (case, cluster, verdict, which) in [
         ("one idle node", cluster(1, 30, 10), TooFew, None),
         ("two idle nodes", cluster(2, 30, 10), TooFew, None),
-        ("three idle nodes stay", cluster(3, 90, 10), Keep, None),
+        ("three idle nodes", cluster(3, 90, 10), Keep, None),
         ("75 % after a loss", cluster(3, 30, 1_000), Keep, None),
         ("90 % after a loss", cluster(3, 30, 1_200), Add, None),
-        ("one busy hour counts", cluster(3, 90, 10).map_hours(spike), Add, None),
-        ("a shortage shows at once", cluster(3, 1, 1_200), Add, None),
-        ("ease does not", cluster(5, 6, 10), TooEarly, None),
+        ("a single busy hour", cluster(3, 90, 10).map_hours(spike), Add, None),
+        ("overload with one day of history", cluster(3, 1, 1_200), Add, None),
+        ("idle with six days of history", cluster(5, 6, 10), TooEarly, None),
         ("no history at all", cluster(3, 0, 0), TooEarly, None),
-        ("one more for passwords", cluster(3, 30, 1_500), Add, None),
-        ("which is too little for tickets", cluster(3, 30, 1_500).map_hours(tickets), MoreProcessors, None),
-        ("growth is met in time", cluster(3, 60, 900).with_growth(5), Add, None),
+        ("heavy password load", cluster(3, 30, 1_500), Add, None),
+        ("heavy ticket load", cluster(3, 30, 1_500).map_hours(tickets), MoreProcessors, None),
+        ("growth within the lead time", cluster(3, 60, 900).with_growth(5), Add, None),
         ("too few threads", cluster(3, 30, 700).map_histories(threads), MoreThreads, None),
-        ("a control group", cluster(3, 30, 300).map_histories(quota), Add, None),
+        ("cgroup CPU quota", cluster(3, 30, 300).map_histories(quota), Add, None),
         ("one machine", cluster(3, 30, 600).with_shared_machine(3), MoreProcessors, None),
         ("five idle nodes", cluster(5, 30, 100), Remove, Some("cas5")),
-        ("not after three weeks", cluster(5, 21, 100), Keep, None),
-        ("not if it were just enough", cluster(5, 30, 700), Keep, None),
-        ("not while the load grows", cluster(5, 60, 400).with_growth(5), Keep, None),
-        ("not while one is dead", cluster(5, 30, 100).without_history(1, HistoryStatus::NoAnswer), Keep, None),
-        ("a dead one carries nothing", cluster(3, 30, 100).without_history(1, HistoryStatus::NoAnswer), TooFew, None),
-        ("the second machine stays", cluster(4, 30, 10).with_shared_machine(3).with_voters(&[1, 2, 3]), Keep, None),
-        ("no thirty-first", cluster(30, 1, 1_560), MoreProcessors, None),
-        ("no voter", cluster(4, 30, 100).with_voters(&[1, 3, 4]), Remove, Some("cas2")),
+        ("no removal with three weeks of history", cluster(5, 21, 100), Keep, None),
+        ("no removal without headroom", cluster(5, 30, 700), Keep, None),
+        ("no removal while the load grows", cluster(5, 60, 400).with_growth(5), Keep, None),
+        ("no removal while a node is dead", cluster(5, 30, 100).without_history(1, HistoryStatus::NoAnswer), Keep, None),
+        ("a dead node is not counted", cluster(3, 30, 100).without_history(1, HistoryStatus::NoAnswer), TooFew, None),
+        ("no removal that leaves one machine", cluster(4, 30, 10).with_shared_machine(3).with_voters(&[1, 2, 3]), Keep, None),
+        ("maximum cluster size", cluster(30, 1, 1_560), MoreProcessors, None),
+        ("only a non-voter is removed", cluster(4, 30, 100).with_voters(&[1, 3, 4]), Remove, Some("cas2")),
         ("five voters", cluster(5, 30, 100).with_voters(&[1, 2, 3, 4, 5]), Keep, None),
-        ("views of five", ClusterUsage { view_size: 5, ..cluster(5, 30, 100) }, Keep, None),
-        ("a zone keeps two", cluster(4, 30, 100).with_zones("nnss"), Keep, None),
+        ("view size of five", ClusterUsage { view_size: 5, ..cluster(5, 30, 100) }, Keep, None),
+        ("each zone keeps two nodes", cluster(4, 30, 100).with_zones("nnss"), Keep, None),
         ("the larger zone shrinks", cluster(5, 30, 100).with_zones("nnnss"), Remove, Some("cas3")),
         ("the smaller zone grows", cluster(5, 30, 700).with_zones("nnnss"), Add, Some("s")),
     ] {
@@ -308,7 +308,7 @@ fn rates_are_summed_per_hour_but_sessions_are_not() {
 fn rolling_restart_and_uneven_load_do_not_raise_peaks() {
     let evenly =
         |_, _, hour: &mut HourlyPeaks| hour.cluster_rates = hour.rates().map(|rate| 3 * rate);
-    // Each node was one of two for a while.
+    // During a rolling restart, each node briefly carries half of the load.
     let restarts = |_, age, hour: &mut HourlyPeaks| {
         if age == 5 {
             (hour.logins, hour.tickets) = (900, 4_500);

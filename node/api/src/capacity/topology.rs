@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::load::CpuUsage;
 use super::{FailureImpact, HistoryStatus, MachineLimits, NodeUsage, ResourceLimit};
 
-/// The hours that show how the proxies divide the load between zones.
+/// The period over which each zone's share of the load is measured.
 const RECENT_HOURS: u32 = 7 * 24;
 
 /// A node that exists, or one that might be added.

@@ -24,7 +24,8 @@ pub(super) fn check_sources(diagnostics: &ClusterDiagnostics) -> Option<CheckOut
     (!reasons.is_empty()).then_some(CheckOutcome::Untested(message))
 }
 
-/// Castor cannot know whether the institution reassigns user names.
+/// Lists the clients whose `sub` is the user name. The outcome is `Untested`, because Castor cannot
+/// know whether names are reassigned.
 pub(super) fn check_subject_reuse(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
     const MAX_LISTED: usize = 5;
     let clients = &diagnostics.clients_with_names;

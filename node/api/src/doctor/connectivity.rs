@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(
             finding_codes(json!({"state": "ready"})),
             [""; 0],
-            "an older release"
+            "an older release reports no connectivity"
         );
     }
 }

@@ -184,7 +184,7 @@ pub struct UpstreamDiagnostics {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterDiagnostics {
-    /// As `castor status` shows it.
+    /// The status of the queried node.
     pub status: NodeStatus,
     /// The reports of all nodes, including the queried one.
     pub nodes: BTreeMap<String, NodeReport>,
@@ -221,7 +221,8 @@ pub struct ClusterDiagnostics {
     /// The OIDC clients whose `sub` is the user name.
     #[serde(default)]
     pub clients_with_names: Vec<String>,
-    /// A variable of the node's environment that names a proxy, while `outbound.proxy` is not set.
+    /// An environment variable that names a proxy, which the node ignores. Absent if
+    /// `outbound.proxy` is set.
     #[serde(default)]
     pub ignored_proxy_variable: Option<String>,
     /// Why the Duo health check failed on the queried node.
@@ -230,7 +231,7 @@ pub struct ClusterDiagnostics {
     pub certificates: Vec<CertificateFile>,
     pub settings: DiagnosticSettings,
     pub log_folder: PathBuf,
-    /// Absent while another search runs.
+    /// The distribution of login addresses. Absent while another scan is running.
     pub sign_ins: Option<LoginAddressStats>,
     /// Authorizes the command to send a probe through the reverse proxy.
     pub token: String,

@@ -126,8 +126,8 @@ pub(super) fn check_file_limits(diagnostics: &ClusterDiagnostics) -> CheckOutcom
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// Checks that node state survives the replacement of a container, and that no server can read the
-/// join token.
+/// Checks that node state survives the replacement of a container, and that no running node can
+/// read the join token.
 pub(super) fn check_containers(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     let findings = node_infos(diagnostics).flat_map(|(node, info)| {
 let state = info.is_ephemeral.then(|| finding("state-ephemeral",

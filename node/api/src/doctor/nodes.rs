@@ -13,10 +13,11 @@ use crate::status::NodeStatus;
 /// A clock with a larger offset is reported. The alert uses the same value.
 const MAX_CLOCK_OFFSET_SECS: f64 = 2.0;
 const MAX_LISTED_DEFINITIONS: usize = 5;
-/// More findings about node pairs than this are summarized. Three nodes have six directed links.
+/// Above this number, findings about node pairs are summarized. Three nodes have six directed
+/// links.
 const MAX_PAIR_FINDINGS: usize = 6;
 const MAX_LISTED_NODES: usize = 5;
-/// The smallest datagram size that QUIC supports.
+/// The datagram size that QUIC requires every path to carry.
 const MIN_DATAGRAM_BYTES: u16 = 1_200;
 
 /// Returns whether any node has a link to the node `to`.
@@ -113,8 +114,8 @@ pub(super) fn check_links(diagnostics: &ClusterDiagnostics) -> CheckOutcome {
     summarize_pair_findings(findings)
 }
 
-/// Thirty nodes form 435 pairs, so a long list of findings is collapsed into one that names the
-/// most affected node.
+/// Collapses a long list of findings into one that names the most affected node, because 30 nodes
+/// form 435 pairs.
 fn summarize_pair_findings(mut findings: Vec<([&str; 2], Finding)>) -> CheckOutcome {
     if findings.len() > MAX_PAIR_FINDINGS {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -371,7 +372,8 @@ pub(super) fn check_consistency(diagnostics: &ClusterDiagnostics) -> CheckOutcom
         .or_untested(describe_missing_reports(diagnostics))
 }
 
-/// A new or replaced node often lacks a setting that was added by hand on the others.
+/// Reports a setting that only some nodes have. A new or replaced node often lacks one that was
+/// added by hand on the others.
 fn report_missing_setting(diagnostics: &ClusterDiagnostics, setting: &MissingSetting) -> Finding {
     let without = format_node_list(&setting.missing_on);
     let covers_all_nodes =

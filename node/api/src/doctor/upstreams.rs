@@ -104,8 +104,8 @@ fn check_metadata(upstreams: &UpstreamDiagnostics) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Any visitor can cause an error, so it is reported only for an hour, and only if no login has
-/// succeeded.
+/// Reports the last login error. Any visitor can cause one, so it is reported only for an hour, and
+/// only if no login has succeeded.
 fn check_login_failures(state: &UpstreamState, now: i64) -> Option<Finding> {
     let (failed_at, reason) = state.last_error.as_ref()?;
     let is_recent = i64::try_from(failed_at / 1_000).is_ok_and(|failed_at| now < failed_at + 3_600);
@@ -212,7 +212,7 @@ fn check_templates(upstreams: &UpstreamDiagnostics) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Castor does not follow the proxy variables of the environment.
+/// Reports a proxy environment variable, because Castor ignores it.
 pub(super) fn check_outbound_proxy(diagnostics: &ClusterDiagnostics) -> Option<CheckOutcome> {
     let variable = diagnostics.ignored_proxy_variable.as_ref()?;
     Some(CheckOutcome::Untested(format!(

@@ -122,14 +122,17 @@ fn events_survive_node_restart_while_collector_is_down() {
     audit.flush(Duration::from_secs(10));
     drop(audit);
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 3);
-    // Another port: the sender of the first run may still try the old one, which a stopped process would not.
+    // Use a new port, because the first run's sender thread may still be connecting to the old one.
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let audit = start_audit(&config(collector.local_addr().unwrap()), &file);
     record_logins(&audit, 3..4);
     let mut stream = accept(&collector);
     assert_eq!(read_users(&mut stream, 4), user_names(0..4));
     audit.flush(Duration::from_secs(10));
-    assert!(!file.exists(), "the events would come twice");
+    assert!(
+        !file.exists(),
+        "the spool file must be removed after delivery"
+    );
 }
 
 #[test]
@@ -176,5 +179,8 @@ fn new_output_receives_undelivered_events() {
         event["who"].as_str().unwrap().to_owned()
     });
     assert_eq!(written.collect::<Vec<_>>(), user_names(0..7));
-    assert!(!spool.exists(), "the next start would send them again");
+    assert!(
+        !spool.exists(),
+        "the spool file must be removed after the handover"
+    );
 }

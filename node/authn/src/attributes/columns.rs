@@ -1,14 +1,14 @@
-//! Selects the columns of a query that Castor reads. A missing or ambiguous one is an error, because a user without its value
-//! could pass a rule that denies by it.
+//! Selects the columns of a query that Castor reads. A missing or ambiguous column is an error,
+//! because the user could otherwise bypass a deny rule on that attribute.
 
 use super::Attributes;
 use super::errors::DatabaseFetchError;
 
-/// The columns that a source reads. No other column can fail a login.
+/// The columns that a source reads. Other columns are ignored, and cannot cause a login to fail.
 #[derive(Debug)]
 pub(crate) enum ColumnSelection {
     All,
-    /// Names are compared without case, because a database may have changed it.
+    /// Names are compared case-insensitively, because databases may fold their case.
     Named(Vec<String>),
     /// Like `Named`, plus the column with the account id. The id keeps the padding of `char(n)`,
     /// because stored documents and `sub` values contain it.

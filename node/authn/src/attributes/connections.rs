@@ -316,11 +316,8 @@ impl DatabasePoolMetrics {
     ) -> Self {
         let gauge = |metric: &str, help: &str| {
             let opts = Opts::new(metric, help).const_label("source", source);
-            #[expect(
-                clippy::expect_used,
-                reason = "constant names that the library accepts"
-            )]
-            Gauge::with_opts(opts).expect("a valid name")
+            #[expect(clippy::expect_used, reason = "the metric names are valid constants")]
+            Gauge::with_opts(opts).expect("the metric name is valid")
         };
         let gauges = [
             gauge(

@@ -34,7 +34,7 @@ pub(crate) struct SqlSource {
     pool: managed::Pool<SqlConnectionManager>,
     counters: Arc<PoolCounters>,
     query: QueryTemplate,
-    /// If each row has one attribute: the columns with its name and its value.
+    /// The name column and the value column, if each row holds one attribute.
     name_value_columns: Option<(String, String)>,
     columns: ColumnSelection,
     timeout: Duration,
@@ -110,7 +110,7 @@ impl SqlSource {
         self.query.params_for_name(name)
     }
 
-    /// Returns `None` if the user lacks a parameter.
+    /// Returns the query parameters, or `None` if the user lacks an attribute that the query needs.
     pub(crate) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
         self.query.params_for_user(user)
     }

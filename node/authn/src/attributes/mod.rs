@@ -67,13 +67,14 @@ pub struct AddedAttributes {
 pub struct AttributeResolver {
     name: &'static str,
     backend: AttributeBackend,
-    /// Pairs of a name in the source and the name for services. Empty to take all attributes.
+    /// Maps attribute names in the source to the names that services receive. Empty to take all
+    /// attributes.
     mappings: Vec<(String, String)>,
     /// The names under which services get its attributes. Empty if they are not listed.
     output_names: Vec<String>,
     merge: AttributeMergeStrategy,
     is_optional: bool,
-    /// The handlers to whose users the source applies. Empty for all.
+    /// Restricts the source to the users of these handlers. Empty for all handlers.
     handlers: Vec<String>,
     failed_at: Mutex<Option<Instant>>,
     cache: Cache<Vec<String>, Arc<AttributeLookup>>,
@@ -92,11 +93,11 @@ impl std::fmt::Debug for AttributeResolver {
 }
 
 impl AttributeResolver {
-    /// Reads the files that the settings name, without connecting.
+    /// Creates the resolver and reads the configured files. Does not connect yet.
     ///
     /// # Errors
     ///
-    /// The message names the invalid setting and a remedy.
+    /// Fails if a setting is invalid. The message names the setting and a remedy.
     pub fn open(settings: &config::AttributeSource) -> Result<Self, AttributeSourceOpenError> {
         Self::from_settings(settings).map_err(|cause| AttributeSourceOpenError {
             name: settings.name.clone(),
@@ -259,7 +260,7 @@ impl AttributeResolver {
     ///
     /// # Errors
     ///
-    /// Fails if the lookup does.
+    /// Fails if the lookup fails, or if an optional source is skipped after a recent outage.
     #[boxed]
     pub async fn add_to(
         &self,

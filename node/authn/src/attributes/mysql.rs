@@ -1,6 +1,6 @@
 //! Runs a query in MySQL or MariaDB, and reads its rows as text.
 //!
-//! The query is sent as it is: inside another query, it would lose its `ORDER BY`.
+//! The query is sent unchanged, because as a subquery it would lose its `ORDER BY`.
 
 use std::future::poll_fn;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Runs a query in PostgreSQL, and reads its rows as text.
 //!
-//! A pooler such as PgBouncer may give each transaction another connection to the database. So all settings belong to a
-//! transaction, and prepared statements have no names.
+//! A pooler such as PgBouncer may run each transaction on a different server connection. All
+//! settings are therefore transaction-local, and prepared statements are unnamed.
 
 use std::time::Duration;
 

@@ -105,7 +105,7 @@ impl QueryTemplate {
         vec![name.to_owned(); self.parameters.len()]
     }
 
-    /// Returns `None` if the user lacks a parameter.
+    /// Returns the query parameters, or `None` if the user lacks an attribute that the query needs.
     pub(super) fn params_for_user(&self, user: &Account) -> Option<Vec<String>> {
         let value = |name: &String| {
             if name == "user" {

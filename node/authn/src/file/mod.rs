@@ -180,7 +180,7 @@ impl UsersFile {
             .map(str::to_owned)
     }
 
-    /// Includes invalid entries.
+    /// Returns whether the file has an entry with this name, valid or not.
     fn contains(&self, name: &str) -> bool {
         self.by_name.contains_key(name) || self.invalid.contains_key(name)
     }
@@ -222,7 +222,7 @@ pub struct FileAuthenticator {
 }
 
 impl FileAuthenticator {
-    /// Loads the users file. `key` assigns hash costs to unknown names.
+    /// Loads the users file. `dummy_key` assigns hash costs to unknown names.
     ///
     /// # Errors
     ///

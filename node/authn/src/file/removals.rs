@@ -54,8 +54,8 @@ struct RemovalState {
     missing: BTreeMap<String, Instant>,
     /// Disabled and removed users whose sessions have not been ended yet, and since when.
     removed: BTreeMap<String, Instant>,
-    /// The removed users that an operator has confirmed. An unidentified entry does not protect
-    /// them.
+    /// The removed users that an operator has confirmed. Their sessions end even if the file has an
+    /// invalid entry whose user name is unknown.
     confirmed: BTreeSet<String>,
     /// The state file.
     path: Option<PathBuf>,
@@ -158,7 +158,8 @@ impl RemovalTracker {
         new.extend(just_removed);
         state.active = users.active_names().collect();
         if !users.is_blank && is_plausible_removal(new.len() + old.len(), total) {
-            // Most users are back. Give the others a new grace period.
+            // Few enough users are absent to treat them as removed. Those who were missing get a
+            // new grace period.
             state
                 .removed
                 .extend(old.into_keys().map(|name| (name, now)));
@@ -178,7 +179,7 @@ impl RemovalTracker {
         self.reloaded.notify_one();
     }
 
-    /// Ignores the case of the name.
+    /// Returns whether the user is part of a bulk removal. Case is ignored.
     pub(super) fn is_missing(&self, name: &str) -> bool {
         self.missing_keys
             .load()

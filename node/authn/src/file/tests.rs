@@ -76,7 +76,7 @@ async fn hash_cpu_time_is_counted_for_all_attempts() {
 async fn rejections_carry_their_reason() {
     let (_dir, users) = authenticator(&users_toml(""));
     let HandlerOutcome::Accepted(principal, _) = authenticate(&users, "mlee7", "good").await else {
-        panic!("refused")
+        panic!("expected the login to be accepted")
     };
     let get = |name: &str| {
         let attribute = principal.attributes.iter().find(|(n, _)| n == name);
@@ -138,16 +138,19 @@ async fn brief_absence_or_unidentified_entry_is_not_a_removal() {
     reload(&renamed);
     assert!(
         !users.deprovisioned_users().contains("mlee7"),
-        "it may still be copied"
+        "the file may still be being written"
     );
     reload(&original);
     tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
-    assert!(!users.deprovisioned_users().contains("mlee7"), "it was");
+    assert!(
+        !users.deprovisioned_users().contains("mlee7"),
+        "a user who reappears within the grace period is not deprovisioned"
+    );
     reload(&format!("{renamed}[[user]]\npassword = 7\n"));
     tokio::time::advance(REMOVAL_GRACE_PERIOD).await;
     assert!(
         !users.deprovisioned_users().contains("mlee7"),
-        "whose is that entry?"
+        "the unidentified entry may be this user's"
     );
     reload(&renamed);
     assert!(users.deprovisioned_users().contains("mlee7"));
@@ -269,7 +272,7 @@ fn errors_include_line_number() {
         assert!(error.to_string().contains(expected), "{extra}: {error}");
         assert!(
             !error.to_string().contains("argon2id$"),
-            "no hash in a message: {error}"
+            "the error must not contain a hash: {error}"
         );
     }
 }
@@ -340,7 +343,11 @@ async fn bulk_removal_deprovisions_only_disabled_users() {
     let missing = ["U6", "u5", "u13"].map(|name| fixture.users.is_bulk_removed(name));
     assert_eq!(missing, [true, false, false]);
     fixture.restart();
-    assert_eq!(fixture.missing_count(), 7, "a restart forgets nothing");
+    assert_eq!(
+        fixture.missing_count(),
+        7,
+        "the removal state must survive a restart"
+    );
     let disabled = format!("{half}disabled = true\n");
     assert_eq!(fixture.deprovisioned_after(&disabled).await, ["u5"]);
     assert_eq!(fixture.missing_count(), 7);
@@ -353,7 +360,7 @@ async fn bulk_removal_deprovisions_only_disabled_users() {
     );
     assert_eq!(fixture.missing_count(), 0);
 
-    // An operator confirms it, and the sessions end at once.
+    // An operator confirms a bulk removal, and the sessions end at once.
     assert!(
         fixture
             .deprovisioned_after(&half.replace("u1\"", "u2b\""))
@@ -366,7 +373,11 @@ async fn bulk_removal_deprovisions_only_disabled_users() {
         fixture.restart();
         assert_eq!(fixture.missing_count(), 0);
         let removed = fixture.users.deprovisioned_users();
-        assert_eq!(removed.len(), expected, "a restart forgets nothing");
+        assert_eq!(
+            removed.len(),
+            expected,
+            "the removal state must survive a restart"
+        );
         fixture.users.forget_deprovisioned(&removed);
     }
 }
@@ -398,7 +409,7 @@ async fn single_removal_applies_during_bulk_removal() {
             .await,
         ["u1"]
     );
-    // A tool that changes the file and restarts the node.
+    // A tool changes the file and restarts the node.
     std::fs::write(fixture.users.path(), Fixture::users_toml(3..=6)).unwrap();
     fixture.users.reload().unwrap();
     fixture.restart();
@@ -482,7 +493,7 @@ async fn password_version_changes_with_hash() {
         let verdict = authenticate(&users, "ada", password).await;
         assert_eq!(verdict, users.check_account("ada").await);
         let HandlerOutcome::Accepted(_, details) = verdict else {
-            panic!("refused")
+            panic!("expected the login to be accepted")
         };
         versions.push(details.password_version);
     }

@@ -65,7 +65,7 @@ pub struct LdapAuthenticator {
     /// The attributes that the search filter compares with the entered name. Empty if users are
     /// found otherwise.
     login_attributes: Vec<String>,
-    /// Pairs of a name in the directory and the name for services.
+    /// Maps attribute names in the directory to the names that services receive.
     mappings: Vec<(String, String)>,
     /// The attributes that may hold a permanent account id.
     id_attributes: Vec<String>,
@@ -79,11 +79,11 @@ pub struct LdapAuthenticator {
 }
 
 impl LdapAuthenticator {
-    /// Reads the files that the settings name, without connecting.
+    /// Creates the handler and reads the configured files. Does not connect yet.
     ///
     /// # Errors
     ///
-    /// The message names the invalid setting and a remedy.
+    /// Fails if a setting is invalid. The message names the setting and a remedy.
     pub fn open(settings: &config::DirectoryConfig) -> Result<Self, DirectoryOpenError> {
         Self::from_settings(settings).map_err(|cause| DirectoryOpenError {
             name: settings.name.clone(),

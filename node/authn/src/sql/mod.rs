@@ -127,11 +127,11 @@ enum RowReadError {
 }
 
 impl SqlAuthenticator {
-    /// Reads the files that the settings name, without connecting.
+    /// Creates the handler and reads the configured files. Does not connect yet.
     ///
     /// # Errors
     ///
-    /// The message names the invalid setting and a remedy.
+    /// Fails if a setting is invalid. The message names the setting and a remedy.
     pub fn open(
         settings: &UserDatabaseConfig,
         pool: Arc<HashPool>,
@@ -263,7 +263,8 @@ impl SqlAuthenticator {
                 return Err(SqlLookupError::Rejected(AuthnRejection::NoPassword));
             }
             Err(error) => {
-                // An outage page would show that the name exists.
+                // Reject the login instead of reporting an outage, which would reveal that the name
+                // exists.
                 self.log_failure(&error.to_string());
                 self.simulate_check(credential).await;
                 return Err(SqlLookupError::Rejected(AuthnRejection::UnreadableHash));

@@ -21,8 +21,7 @@ const INTERVAL_MS: u64 = 1_000;
 /// Addresses are hashed into a fixed table, so that a flood takes no extra memory.
 const SLOTS: u64 = 4_096;
 
-/// Stores for each address the time by which its requests so far would have arrived at the
-/// sustained rate.
+/// A GCRA (leaky bucket) rate limiter. Each slot holds the theoretical arrival time for an address.
 pub(super) struct DeviceRateLimiter {
     slots: Box<[AtomicU64]>,
     /// Randomly keyed, so that an attacker cannot choose a colliding address.

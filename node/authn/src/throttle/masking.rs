@@ -141,7 +141,7 @@ impl Throttle {
             .contains(&cache.digest(UserKey::new(name).as_str()))
     }
 
-    /// This needs no I/O.
+    /// Returns whether the users file has this name. This needs no I/O.
     async fn is_in_users_file(&self, name: &str) -> bool {
         let file = self
             .0

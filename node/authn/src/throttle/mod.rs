@@ -1,4 +1,4 @@
-//! Rate limits for failed logins (rule 25).
+//! Rate limits for failed logins (rule 25 in `docs/internals/replication.md`).
 //!
 //! Failures are counted cluster-wide, both per user name and IP address and per IP address alone.
 //! Above a limit, logins are rejected for a while without checking the password or the existence of

@@ -1,7 +1,8 @@
 //! The response formats: XML and JSON (CAS 2 and 3), plain text (CAS 1) and SOAP (SAML 1.1).
 //!
 //! Failures also have status 200, because clients treat any other status as a broken server. Only
-//! an undecided result has status 503, so that a load balancer tries another node.
+//! `INTERNAL_ERROR`, as when the cluster cannot decide, has status 503, so that a load balancer
+//! tries another node.
 
 pub mod json;
 pub mod plain;

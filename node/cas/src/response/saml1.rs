@@ -143,8 +143,8 @@ fn write_saml_attribute(
     out.push_str("</saml1:Attribute>");
 }
 
-/// Replaces control characters with spaces, as XML parsers do with line breaks and tabs in
-/// attributes.
+/// Writes an XML attribute. Control characters are replaced with spaces, as XML parsers do with
+/// line breaks and tabs in attributes.
 fn write_xml_attribute(out: &mut String, name: &str, value: &str) {
     let _ = write!(out, " {name}=\"");
     let sanitized: String = value

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::name_ids::NAME_IDS;
 use super::{CONSENT, Documents, GENERATIONS, SECOND_FACTOR};
 
-/// A large import can take longer to load. It is stored by then, so the command succeeds anyway.
+/// How long to wait for a change to be applied. A large import can take longer, but is already
+/// stored, so the command succeeds anyway.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The change is stored, but this node is still loading it.
@@ -29,7 +30,7 @@ impl Documents {
     /// Waits until this node has applied all stored documents.
     ///
     /// # Errors
-    /// [`StillLoadingError`] after a timeout.
+    /// Returns [`StillLoadingError`] on timeout.
     pub async fn wait_until_applied(&self) -> Result<(), StillLoadingError> {
         let mut applied = self.0.applied.subscribe();
         let current = applied.wait_for(|digest| *digest == Some(self.configuration_digest()));

@@ -105,8 +105,8 @@ impl Documents {
     /// Rewraps the data keys whose wrapping key `is_retiring`, using the current key of `ring`.
     ///
     /// # Errors
-    /// [`DocumentChangeError::Disk`] if they cannot be stored. The retiring key is then still
-    /// needed.
+    /// Returns [`DocumentChangeError::Disk`] if they cannot be stored. The retiring key is then
+    /// still needed.
     pub async fn rewrap_data_keys(
         &self,
         ring: &KeyRing,

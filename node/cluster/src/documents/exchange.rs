@@ -22,12 +22,12 @@ use castor_util::clock::timer_now;
 /// The topic of document queries, and the prefix of the gossip keys.
 pub(super) const TOPIC: &str = "documents";
 
-/// One version may exceed this limit. Escaping can double the size of the message.
+/// A batch may exceed this limit by one version. Escaping can double the size of the message.
 const MAX_BATCH_BYTES: usize = 512 << 10;
 const SUMMARY_PAGE_SIZE: usize = 5_000;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// A difference that lasts for more rounds is not just a change in transit.
+/// The number of sync rounds for which a differing digest is assumed to be a change in transit.
 const GRACE_ROUNDS: u32 = 4;
 /// How long a starting node waits for all peers. After that, one peer or its own disk is enough.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
@@ -36,7 +36,7 @@ const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerSync {
     Complete,
-    /// The peer runs a release without documents.
+    /// The peer runs a release without documents, or is no longer linked.
     Unsupported,
 }
 
@@ -74,7 +74,7 @@ pub(super) enum DocumentReply {
     /// The next versions, and whether there are more.
     #[serde(rename = "given")]
     Fetched(Vec<String>, bool),
-    /// The id of the list under which the node votes, and the digest of its documents.
+    /// The id of the node's active voter list, and the digest of its documents.
     VoterState {
         list_in_force: Option<String>,
         digest: u128,
@@ -246,7 +246,8 @@ impl Documents {
                     tracing::debug!(%node, "cannot compare documents: {error:#}");
                 }
             }
-            // A pushed change arrives before the gossip with its digest.
+            // Retry while digests differ. A brief difference is normal, because a pushed change
+            // arrives before its digest is gossiped.
             let delay = if differing.is_empty() {
                 Duration::MAX
             } else {

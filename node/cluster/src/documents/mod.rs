@@ -76,8 +76,8 @@ fn batch_timeout(changes: usize) -> Duration {
     PEER_TIMEOUT + Duration::from_millis(changes as u64)
 }
 
-/// Returns the history length for a document kind. Old versions of a data key are wrapped by keys
-/// that have left the ring, and metadata can be fetched again.
+/// Returns the history length for a document kind. It is short for data keys, whose old versions
+/// are wrapped by removed keys, and for metadata, which can be fetched again.
 fn versions_kept(kind: &str) -> usize {
     match kind {
         DATA_KEY | GENERATIONS => 1,
@@ -446,8 +446,8 @@ impl Documents {
         })
     }
 
-    /// Validates changes without storing them, and returns the warnings. They must not contain
-    /// secrets.
+    /// Validates changes without storing them, and returns the warnings. The changes must not
+    /// contain secrets.
     ///
     /// # Errors
     /// Returns the error that [`Self::commit`] would return.

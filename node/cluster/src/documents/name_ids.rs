@@ -286,7 +286,7 @@ mod tests {
         }
     }
 
-    /// Returns how many names have changed.
+    /// Applies an import or removal, and returns the number of changed ids.
     fn apply(
         versions: &mut VersionSet,
         entries: Vec<ImportedNameId>,
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!(
             apply(&mut versions, entries.to_vec(), NameIdAction::Import),
             0,
-            "the same again"
+            "importing again changes nothing"
         );
         assert_eq!(lookup(&versions, "joe"), Some(random));
         apply(

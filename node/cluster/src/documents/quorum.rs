@@ -2,8 +2,9 @@
 //!
 //! In a partition both sides can change a document, and the later version wins. MFA records are
 //! therefore read from and written to a majority of the voters, which then confirms that its voter
-//! list is still active. A new list copies the documents from a majority of the old one that has
-//! stopped voting, so it has every confirmed write (rule 43).
+//! list is still active. New voters copy the documents from a majority of the old voters after
+//! those have stopped voting, so they have every confirmed write (rule 43 in
+//! `docs/internals/claims.md`).
 
 use std::time::Duration;
 
@@ -34,17 +35,18 @@ impl Documents {
     /// Fetches the latest versions of these documents from a majority of the voters.
     ///
     /// # Errors
-    /// [`DocumentChangeError::NotReady`] if there is no quorum.
+    /// Returns [`DocumentChangeError::NotReady`] if there is no quorum.
     #[boxed]
     pub async fn read_from_quorum(&self, ids: Vec<DocumentId>) -> Result<(), DocumentChangeError> {
         self.run_on_quorum(QuorumOperation::Read(DocumentQuery::Fetch(ids, 0)))
             .await
     }
 
-    /// Checks that this node and the peers that have stored a change include a majority of the voters.
+    /// Checks that this node and the peers that have stored a change include a majority of the
+    /// voters.
     ///
     /// # Errors
-    /// [`DocumentChangeError::NotReady`]: they do not.
+    /// Returns [`DocumentChangeError::NotReady`] if they are not a majority.
     #[boxed]
     pub async fn confirm_write(&self, peers: &[NodeName]) -> Result<(), DocumentChangeError> {
         self.run_on_quorum(QuorumOperation::Write(peers)).await

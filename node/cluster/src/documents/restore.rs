@@ -47,8 +47,8 @@ pub struct DocumentDescriber {
 }
 
 /// Returns whether a document from another cluster is safe to restore. Its signing keys would be
-/// rejected by services, its second factors would unlock the accounts of namesakes, and its
-/// persistent ids belong to other SPs.
+/// rejected by services, its second factors would unlock other users' accounts with the same name,
+/// and its persistent ids belong to other SPs.
 fn is_portable(id: &DocumentId) -> bool {
     match id.kind.as_str() {
         SERVICE => true,
@@ -395,7 +395,8 @@ impl Documents {
                     .and_then(DocumentVersion::content)
                     == version.content()
             });
-        // A deletion needs a new epoch if it has a revocation, whose ticket time may be that of another cluster.
+        // A deletion needs a new epoch if it has a revocation, because the revocation may use
+        // another cluster's ticket time.
         let is_merged = |version: &&DocumentVersion| {
             (version.content().is_some() || version.revokes_until().is_some())
                 && imported.contains(version.id())

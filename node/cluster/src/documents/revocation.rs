@@ -12,15 +12,16 @@ use castor_proto::time::TicketTime;
 
 use super::{DocumentChange, DocumentChangeError, Documents, SERVICE};
 
-/// An upper bound for the difference between the ticket times of two healthy nodes. The engine corrects more than 600 ms.
+/// An upper bound for the difference between the ticket times of two healthy nodes. The engine
+/// corrects any difference above 600 ms.
 const CLOCK_SKEW_MS: u64 = 1_000;
 
 /// A change of a definition that revokes the service's tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServiceTransition {
-    /// It disables or deletes the service.
+    /// The service is disabled or deleted.
     Disable,
-    /// It enables a disabled or deleted service.
+    /// A disabled or deleted service is enabled again.
     Reenable,
 }
 
@@ -47,8 +48,9 @@ pub fn list_revocations(versions: &VersionSet) -> impl Iterator<Item = (&str, Ti
     ids.filter_map(|id| Some((id.key.as_str(), find_revocation(versions, id)?)))
 }
 
-/// Searches the history, because a version may have lost to a concurrent one. Earlier epochs are left out, because a restore
-/// may have copied them from another cluster.
+/// Returns a service's latest revocation. Searches the history, because the revoking version may
+/// have lost to a concurrent one. Earlier epochs are left out, because a restore may have copied
+/// them from another cluster.
 fn find_revocation(versions: &VersionSet, id: &DocumentId) -> Option<TicketTime> {
     let epoch = versions.latest(id)?.stamp().epoch;
     let history = versions.history(id).iter();
@@ -57,8 +59,8 @@ fn find_revocation(versions: &VersionSet, id: &DocumentId) -> Option<TicketTime>
 }
 
 impl Documents {
-    /// Does the waiting of [`Self::prepare_transitions`] before the write lock is taken. Logins need that lock for consents
-    /// and second factors.
+    /// Waits like [`Self::prepare_transitions`], but before the write lock is taken, because logins
+    /// need that lock for consents and second factors.
     pub(super) async fn delay_reenabling(
         &self,
         changes: &[DocumentChange],
@@ -76,10 +78,12 @@ impl Documents {
         self.classify_and_wait(self.list_edits(changes)).await
     }
 
-    /// Adds revocations to new versions. Each inherits that of its history, which is pruned.
+    /// Adds revocations to new versions. Each version also inherits the latest revocation in its
+    /// history, because old versions are pruned.
     ///
-    /// Tokens carry the ticket time of the node that issued them. A revocation must be later than every old token and earlier
-    /// than every new one by any node's clock, so it keeps a distance of one clock skew from the transition.
+    /// Tokens carry the ticket time of the node that issued them. A revocation must be later than
+    /// every old token and earlier than every new one by any node's clock, so it is offset from the
+    /// transition by the maximum clock skew.
     pub(super) fn add_revocations(
         &self,
         mut versions: Vec<DocumentVersion>,

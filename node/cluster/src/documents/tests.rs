@@ -33,7 +33,7 @@ async fn commit_reports_unreachable_peers() {
     n1.wait_until_ready().await;
     let n2 = cluster.start("n2", folder.path()).await;
     n2.wait_until_ready().await;
-    wait_until("the nodes know each other", || n1.has_document_peer()).await;
+    wait_until("the nodes are connected", || n1.has_document_peer()).await;
 
     n2.cluster.shutdown().await;
     wait_until("the link is down", || n1.cluster.links().is_empty()).await;
@@ -70,7 +70,7 @@ async fn stolen_data_key_cannot_decrypt_secrets_after_ban() {
     n1.wait_until_ready().await;
     let n2 = cluster.start("n2", folder.path()).await;
     n2.wait_until_ready().await;
-    wait_until("the nodes know each other", || n1.has_document_peer()).await;
+    wait_until("the nodes are connected", || n1.has_document_peer()).await;
     let old = n1
         .documents
         .commit(put("old"), "jane")

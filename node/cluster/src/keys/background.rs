@@ -32,7 +32,7 @@ impl KeyManager {
         }
         let _unsaved = self.0.unsaved.lock().await;
         let manager = self.clone();
-        // The documents report a folder that cannot be written.
+        // Ignore a write error, because the document store already reports an unwritable folder.
         let _ = tokio::task::spawn_blocking(move || {
             manager.0.path.exists()
                 || file::write(&manager.0.path, &manager.state(), &manager.0.initial_keys).is_ok()

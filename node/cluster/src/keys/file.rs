@@ -216,7 +216,7 @@ mod tests {
         }
         assert!(
             !state.has_seen(KeyId(1)),
-            "this is only of use when the removal is forgotten"
+            "precondition: the removal is forgotten"
         );
         write(&path, &state, &[KeyId(1)]).unwrap();
         let loaded = open(&path, &ring(1)).unwrap().ring().unwrap();

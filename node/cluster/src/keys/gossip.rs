@@ -22,7 +22,7 @@ pub(super) const RING_PREFIX: &str = "ring";
 
 /// The gossip prefix for the current key, sealed under the join keys.
 pub(super) const JOIN_PREFIX: &str = "join";
-/// One day.
+/// Records dated more than one day in the future are ignored.
 const MAX_FUTURE_SKEW_MS: u64 = 86_400_000;
 
 /// Seals every record of the state.
@@ -198,13 +198,13 @@ mod tests {
             }
             assert!(
                 !merge(&mut lagging, &peer_notes, WallMs::from_millis(100)),
-                "there is nothing more"
+                "merging again changes nothing"
             );
         }
         let mut outsider = state(&[(7, Some(1))]);
         assert!(
             !merge(&mut outsider, &peer_notes, WallMs::from_millis(100)),
-            "without a key there is nothing to learn"
+            "a node without a cluster key cannot decrypt any record"
         );
     }
 
@@ -222,7 +222,7 @@ mod tests {
                 &BTreeMap::from([(name("n1"), after.clone())]),
                 WallMs::from_millis(100)
             ),
-            "it has missed too much"
+            "a removed key cannot decrypt newer gossip"
         );
         assert!(merge(
             &mut lagging,
@@ -243,7 +243,7 @@ mod tests {
         assert!(decode(&moved, &full.ring().unwrap()).is_empty());
         assert!(
             notes.values().all(|text| text.len() < 1_024),
-            "gossip carries it"
+            "each value must fit in gossip"
         );
     }
 }

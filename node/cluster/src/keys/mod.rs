@@ -242,7 +242,7 @@ impl KeyManager {
     /// Rotates the data key, unless it was created after `exposed_until`.
     ///
     /// # Errors
-    /// [`KeyChangeError::Secrets`] if the new key cannot be stored.
+    /// Returns [`KeyChangeError::Secrets`] if the new key cannot be stored.
     pub async fn rotate_data_key(
         &self,
         exposed_until: WallMs,
@@ -498,7 +498,8 @@ impl KeyManager {
     /// instead.
     ///
     /// # Errors
-    /// [`KeyChangeError::NotPropagated`] if some nodes lack the new key. The ban still applies.
+    /// Returns [`KeyChangeError::NotPropagated`] if some nodes lack the new key. The ban still
+    /// applies.
     #[boxed]
     pub async fn set_ban(
         &self,

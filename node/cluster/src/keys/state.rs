@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 /// Enough for more than half a year of daily rotations.
 const MAX_TOMBSTONES: usize = 200;
-/// Includes lifted bans.
+/// The maximum number of ban entries, including lifted bans.
 const MAX_BANS: usize = 200;
 
 /// A cluster key and its activation time.
@@ -406,12 +406,12 @@ pub(super) mod tests {
         assert!(state.merge(KeyRecord::Removed(KeyId(1), WallMs::from_millis(60))));
         assert!(
             !state.merge(KeyRecord::Key(test_key(1, Some(99)))),
-            "it never comes back"
+            "a removed key cannot be added again"
         );
         assert!(state.merge(KeyRecord::Removed(KeyId(2), WallMs::from_millis(60))));
         assert!(
             !state.merge(KeyRecord::Removed(KeyId(3), WallMs::from_millis(60))),
-            "the last one stays"
+            "the last key cannot be removed"
         );
         assert_eq!(state.current().unwrap().key.id(), KeyId(3));
     }

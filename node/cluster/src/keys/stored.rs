@@ -60,7 +60,7 @@ impl StoredClusterKeys {
     /// decrypted.
     ///
     /// # Errors
-    /// [`ForeignStateError`] if it belongs to another ring.
+    /// Returns [`ForeignStateError`] if it belongs to another ring.
     pub fn check_documents(
         &self,
         documents: &documents::LocalDocuments,

@@ -43,7 +43,7 @@ async fn secrets_survive_key_removal_restart_and_restore() {
     let n2 = cluster.start("n2", dir.path()).await;
     n2.wait_until_ready().await;
     let connected = || [&n1, &n2].iter().all(|node| node.has_document_peer());
-    wait_until("the nodes know each other", connected).await;
+    wait_until("the nodes are connected", connected).await;
 
     // Both nodes create a data key concurrently.
     let (first, second) = (vec![put_secret("a")], vec![put_secret("b")]);
@@ -64,9 +64,12 @@ async fn secrets_survive_key_removal_restart_and_restore() {
             .iter()
             .all(|node| node.can_decrypt("a") && node.can_decrypt("b"))
     };
-    wait_until("both open everything", all_decrypt).await;
+    wait_until("both nodes decrypt both secrets", all_decrypt).await;
     let same = n1.documents.commit(vec![put_secret("a")], "jane").await;
-    assert!(same.unwrap().versions.is_empty(), "it says the same");
+    assert!(
+        same.unwrap().versions.is_empty(),
+        "unchanged content creates no version"
+    );
 
     // Remove the initial key on both nodes.
     n1.key_manager.rotate().await.unwrap();

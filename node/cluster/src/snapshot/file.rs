@@ -35,7 +35,7 @@ pub(super) struct SnapshotHeader {
     pub(super) stop_id: String,
     /// The members that were stopped.
     pub(super) members: Vec<Member>,
-    /// Ticket time minus the date, in milliseconds, when the node was stopped.
+    /// Ticket time minus wall-clock time, in milliseconds, when the node was stopped.
     pub(super) clock_offset_ms: i64,
 }
 
@@ -300,10 +300,13 @@ mod tests {
         for offset in [3, 30, original.len() / 2, original.len() - 1] {
             let mut changed = original.clone();
             changed[offset] ^= 1;
-            assert!(readable(&changed).is_none(), "changed at {offset}");
+            assert!(
+                readable(&changed).is_none(),
+                "undetected bit flip at {offset}"
+            );
             assert!(
                 readable(&original[..offset]).is_none(),
-                "cut off at {offset}"
+                "undetected truncation at {offset}"
             );
         }
     }

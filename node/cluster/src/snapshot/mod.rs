@@ -48,8 +48,8 @@ const COMMIT_LINGER: Duration = Duration::from_secs(2);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before retrying a busy replica.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// If ticket time has shifted against the date by more than this, restored tickets would expire at
-/// the wrong time.
+/// If ticket time has shifted relative to wall-clock time by more than this, restored tickets would
+/// expire at the wrong time.
 const MAX_CLOCK_SHIFT_MS: u64 = 60_000;
 
 /// A node's progress in saving and restoring a snapshot. Each step implies the earlier ones.

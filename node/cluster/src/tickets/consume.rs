@@ -1,7 +1,8 @@
 //! Consumes service and proxy tickets.
 //!
-//! A ticket is consumed before it is checked (rule 11), so it is used up even if validation fails.
-//! If a trusted proxy retries the request, it has the same claim id and gets the same result.
+//! A ticket is consumed before it is checked (rule 11 in `docs/internals/claims.md`), so it is used
+//! up even if validation fails. If a trusted proxy retries the request, it has the same claim id
+//! and gets the same result.
 
 use castor_proto::ids::ClaimId;
 use castor_proto::seal::KeyPurpose;
@@ -115,8 +116,8 @@ pub enum ConsumeOutcome {
 }
 
 impl Replica {
-    /// Computes the claim id (rule 4). It uses the key that the ticket was issued under, so a key
-    /// rotation before a retry does not change it.
+    /// Computes the claim id (rule 4 in `docs/internals/claims.md`). It uses the key that the
+    /// ticket was issued under, so a key rotation before a retry does not change it.
     pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
         let ring = self.keyring();
         // Skip the current key, which comes first and is the fallback.

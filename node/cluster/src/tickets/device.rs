@@ -10,11 +10,11 @@
 //! never disclosed. All connected nodes have them before the device or the user gets a response, so
 //! they survive as long as one node does.
 //!
-//! The decision ticket is a transient ticket, consumed by a majority of its view (rule 7). If two
-//! users enter the same code, at most one can decide, and one failed node out of three is
-//! tolerated. If a node fails between consuming the ticket and storing the decision, the device
-//! waits until its code expires and starts over. It never receives the tokens of a user whose
-//! decision was not accepted.
+//! The decision ticket is a transient ticket, consumed by a majority of its view (rule 7 in
+//! `docs/internals/claims.md`). If two users enter the same code, at most one can decide, and one
+//! failed node out of three is tolerated. If a node fails between consuming the ticket and storing
+//! the decision, the device waits until its code expires and starts over. It never receives the
+//! tokens of a user whose decision was not accepted.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl Replica {
     /// code is already in use. `client` is shown to operators.
     ///
     /// # Errors
-    /// [`TicketError::Full`] or [`TicketError::Unavailable`].
+    /// Fails with [`TicketError::Full`] or [`TicketError::Unavailable`].
     pub async fn store_device_request(
         &self,
         user_code: &str,
@@ -93,7 +93,8 @@ impl Replica {
     /// Finds the request for a user code.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if another node may be able to find it.
+    /// Returns [`TicketError::Unavailable`] if the lookup cannot reach the peers. Another node may
+    /// still find the request.
     pub async fn find_device_request(
         &self,
         user_code: &str,
@@ -124,7 +125,7 @@ impl Replica {
     /// false if the request was already decided or has expired.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if nothing was decided. The user can try again.
+    /// Returns [`TicketError::Unavailable`] if nothing was decided. The user can try again.
     pub async fn decide_device_request(
         &self,
         decision_ticket: &TicketId,

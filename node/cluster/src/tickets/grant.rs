@@ -3,7 +3,8 @@
 //! An authorization code contains a single-use service ticket, from which the grant's id is
 //! derived. A node that sees a code replayed can therefore revoke the grant, even before the first
 //! request has completed. Access tokens refer to the grant and need no entry. Only a grant with
-//! refresh tokens is stored (rule 37), as a PGT whose id is never disclosed.
+//! refresh tokens is stored (rule 37 in `docs/internals/replication.md`), as a PGT whose id is
+//! never disclosed.
 //!
 //! With `offline_access`, a grant has its own session, which survives a logout. Its id is also
 //! derived from the code. Operators see it among the user's sessions, and can end it there.
@@ -126,7 +127,7 @@ impl Tickets {
     /// after one second.
     ///
     /// # Errors
-    /// [`TicketError::Full`], [`TicketError::TooLarge`] or [`TicketError::Unavailable`].
+    /// Fails with [`TicketError::Full`], [`TicketError::TooLarge`] or [`TicketError::Unavailable`].
     pub async fn start_offline_session(
         &self,
         code: &TicketId,
@@ -160,8 +161,8 @@ impl Tickets {
         created_session(self.handle.create(new).await?)
     }
 
-    /// Ends a client's oldest offline sessions for a user beyond the limit, because clients discard
-    /// tokens and request new ones. Returns the number ended.
+    /// Ends a user's oldest offline sessions at a client if they exceed the limit. They accumulate
+    /// because clients discard tokens and request new ones. Returns the number ended.
     pub async fn prune_offline_sessions(&self, user: &UserName, application: &str) -> usize {
         let store = self.handle.store();
         let belongs_to_client = |key: &TicketKey| {
@@ -188,7 +189,8 @@ impl Tickets {
     /// operators. Returns when every peer has it, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    /// Fails with [`TicketError::SessionEnded`], [`TicketError::Full`] or
+    /// [`TicketError::Unavailable`].
     pub async fn start_grant(
         &self,
         code: &TicketId,
@@ -220,7 +222,7 @@ impl Tickets {
     /// session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if another node may be able to find it.
+    /// Returns [`TicketError::Unavailable`] if nodes that may have the grant are unreachable.
     pub async fn find_grant(
         &self,
         grant: GrantId,
@@ -235,10 +237,12 @@ impl Tickets {
         Some(self.handle.store().find(&grant.key)?.last_used)
     }
 
-    /// Records a refresh, so that neither the grant nor the session that keeps it alive becomes idle.
+    /// Records a refresh, so that neither the grant nor the session that keeps it alive becomes
+    /// idle.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]: they may become idle.
+    /// Returns [`TicketError::Unavailable`] if the refresh cannot be recorded. The grant and the
+    /// session may then time out.
     pub async fn record_refresh(
         &self,
         grant: GrantId,
@@ -251,7 +255,7 @@ impl Tickets {
     /// Decides which refresh token follows the `presented` one. Call [`Self::find_grant`] first.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if this node cannot decide.
+    /// Returns [`TicketError::Unavailable`] if this node cannot decide.
     pub async fn refresh(
         &self,
         grant: GrantId,
@@ -274,7 +278,8 @@ impl Tickets {
     /// has acknowledged, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if the grant is still valid.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The grant may then still
+    /// be valid.
     pub async fn end_grant(&self, grant: GrantId) -> Result<(), TicketError> {
         self.end_by_key(grant.key, TicketKind::Pgt).await?;
         match self.find_session_by_key(grant.session).await {
@@ -288,7 +293,8 @@ impl Tickets {
     /// Ends a client's offline session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if the session is still valid.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The session then stays
+    /// valid.
     pub async fn end_offline_session(&self, session: TicketKey) -> Result<(), TicketError> {
         self.end_by_key(session, TicketKind::Tgt).await
     }
@@ -296,7 +302,8 @@ impl Tickets {
     /// Revokes the grant and offline session of a code, even if they are still being created.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if the tokens may still be valid.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The tokens may then
+    /// still be valid.
     pub async fn revoke_by_code(&self, code: &TicketId) -> Result<(), TicketError> {
         for kind in [TicketKind::Pgt, TicketKind::Tgt] {
             if let Some((id, _)) = self.derive_from_code(code, kind) {

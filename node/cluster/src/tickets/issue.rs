@@ -12,7 +12,7 @@ impl Tickets {
     /// `lifetime_secs` is the lifetime from the service definition, if it sets one.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`] if the session has ended.
+    /// Returns [`TicketError::SessionEnded`] if the session has ended.
     pub async fn issue_service_ticket(
         &self,
         session: &Session,

@@ -23,9 +23,9 @@ use castor_config::types::SessionLimitPolicy;
 /// The limit for one check. The next check evicts the rest.
 const MAX_EVICTIONS: usize = 32;
 
-/// The check before a service ticket ignores younger sessions. Their login runs its own check, and
-/// may be about to end a replaced session. The period exceeds the acknowledgment timeout plus the
-/// clock skew.
+/// The check before a service ticket ignores sessions younger than this. Their login runs its own
+/// check, and may be about to end a replaced session. The period exceeds the acknowledgment timeout
+/// plus the clock skew.
 const GRACE_PERIOD_MS: u64 = 5_000;
 
 /// Counts evicted sessions and refused logins. Clones share their counters.
@@ -154,7 +154,8 @@ impl Tickets {
     /// the number of peers that have not acknowledged, or `None` if it had already ended.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]. The next check tries again.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The next check tries
+    /// again.
     pub async fn evict_session(
         &self,
         session: &Session,

@@ -1,4 +1,5 @@
-//! Tracks which services have been notified that a session has ended (rules 15 and 15b).
+//! Tracks which services have been notified that a session has ended (rules 15 and 15b in
+//! `docs/internals/replication.md`).
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::seal::keyring::KeyPurpose;
@@ -78,7 +79,8 @@ impl Tickets {
     /// identifies a visit.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]. If this node then fails, another may notify them again.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. If this node then fails,
+    /// another may notify the services again.
     pub async fn mark_notified(
         &self,
         session: TicketKey,
@@ -87,7 +89,7 @@ impl Tickets {
         Ok(self.handle.record_logouts_sent(session, services).await?)
     }
 
-    /// Returns the services of a session that this node does not know to be notified.
+    /// Returns the services of a session that have not been notified, as far as this node knows.
     pub fn unnotified_services(&self, session: &TicketKey) -> VisitedServices {
         let entry = self.handle.store().entry(session);
         entry
@@ -99,7 +101,8 @@ impl Tickets {
     /// ends.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]. They will then not be notified.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The services may then
+    /// not be notified.
     pub async fn transfer_visits(
         &self,
         old: &Session,

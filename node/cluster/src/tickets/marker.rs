@@ -39,7 +39,8 @@ impl Replica {
     /// peer has acknowledged, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if the marker is unchanged.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The marker is then
+    /// unchanged.
     pub async fn advance_marker(&self, marker: Marker) -> Result<(), TicketError> {
         let next = self
             .read_marker(marker)

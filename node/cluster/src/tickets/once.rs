@@ -1,5 +1,5 @@
 //! Replay protection: accepts a one-time code or another externally generated value only once in
-//! the cluster (rule 23).
+//! the cluster (rule 23 in `docs/internals/claims.md`).
 //!
 //! The caller must first verify the code and its time step.
 
@@ -38,7 +38,8 @@ impl Replica {
             || !self.config.load().target_voters().is_empty()
     }
 
-    /// Returns the voters if they have a quorum, and otherwise the live nodes (rule 42).
+    /// Returns the voters if they have a quorum, and otherwise the live nodes (rule 42 in
+    /// `docs/internals/claims.md`).
     pub fn available_deciders(&self) -> AcceptorSet {
         let reachability = self.handle.reachability();
         match reachability.quorum {
@@ -53,8 +54,8 @@ impl Replica {
     }
 
     /// Marks a verified code as used. `credential` must be unique in the cluster. `step` is the
-    /// number of 30-second periods since the Unix epoch, and within one of [`Replica::date_now`].
-    /// `attempt` identifies the login, and stays the same across retries.
+    /// number of 30-second periods since the Unix epoch, and must be within one step of
+    /// [`Replica::wall_now`]. `attempt` identifies the login, and stays the same across retries.
     ///
     /// # Security
     /// Any request with the same `attempt` also succeeds, so it must be hard to guess.

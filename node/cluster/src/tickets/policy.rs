@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(
             policy.session_lifetime(true),
             (policy.session, false),
-            "not offered"
+            "remember-me is disabled by default"
         );
         assert_eq!(policy.session.max_ms, 8 * 3_600_000);
         assert_eq!(policy.session.idle_ms, 2 * 3_600_000);

@@ -1,8 +1,9 @@
 //! Proxy-granting tickets (PGTs) and proxy tickets.
 //!
 //! A validation creates a PGT. Its id and its PGTIOU are derived from the service ticket and the
-//! claim (rule 12), so two nodes that handle a retried request create the same PGT. It ends with
-//! its session, or with any PGT that it descends from (rule 14).
+//! claim (rule 12 in `docs/internals/claims.md`), so two nodes that handle a retried request create
+//! the same PGT. It ends with its session, or with any PGT that it descends from (rule 14 in
+//! `docs/internals/replication.md`).
 
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
@@ -54,7 +55,8 @@ impl Tickets {
     /// Without `lifetime_secs` from the service definition, it lasts as long as its session.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    /// Fails with [`TicketError::SessionEnded`], [`TicketError::Full`] or
+    /// [`TicketError::Unavailable`].
     pub async fn issue_pgt(
         &self,
         claim: &ClaimRequest<'_>,
@@ -90,8 +92,8 @@ impl Tickets {
     /// Destroys a PGT that could not be delivered.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]. The PGT then lasts until its session ends, but no service has
-    /// its id.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The PGT then lasts until
+    /// its session ends, but no service has its id.
     pub async fn revoke_pgt(&self, id: &TicketId) -> Result<(), TicketError> {
         self.handle.destroy(id, DestroyReason::Operator).await?;
         Ok(())
@@ -100,7 +102,7 @@ impl Tickets {
     /// Looks up a PGT. Returns `None` if it has ended. The caller must check its session.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if nodes that may have it are unreachable.
+    /// Returns [`TicketError::Unavailable`] if nodes that may have it are unreachable.
     pub async fn find_pgt(
         &self,
         id: &TicketId,
@@ -139,7 +141,7 @@ impl Tickets {
     /// `lifetime_secs` is the lifetime from the service definition, if it sets one.
     ///
     /// # Errors
-    /// [`TicketError::SessionEnded`] if the session has ended.
+    /// Returns [`TicketError::SessionEnded`] if the session has ended.
     pub async fn issue_proxy_ticket(
         &self,
         pgt: &ProxySession,

@@ -23,7 +23,7 @@ pub struct Session {
     pub tgt: SessionData,
     /// When it started.
     pub created: TicketTime,
-    /// When it ends at the latest.
+    /// When the session expires, regardless of activity.
     pub hard_expiry: TicketTime,
     /// Its last use, as far as this node knows.
     pub last_used: TicketTime,
@@ -103,7 +103,7 @@ pub struct SessionStart {
 pub struct PreviousSession {
     /// When the user presented the first factor.
     pub authenticated_at: TicketTime,
-    /// When it ends at the latest.
+    /// When the session expires, regardless of activity.
     pub hard_expiry: TicketTime,
 }
 
@@ -297,7 +297,7 @@ impl Tickets {
     /// Starts a session. Returns when every peer has it, or after one second.
     ///
     /// # Errors
-    /// [`TicketError::Full`], [`TicketError::Unavailable`] or [`TicketError::TooLarge`].
+    /// Fails with [`TicketError::Full`], [`TicketError::Unavailable`] or [`TicketError::TooLarge`].
     pub async fn start_session(&self, start: SessionStart) -> Result<Session, TicketError> {
         let created = self.handle.create(self.new_session(start)).await?;
         created_session(created)
@@ -355,7 +355,8 @@ impl Tickets {
     /// tombstone is written even if no reachable node has the session, because another node may.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] if the session has not ended.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The session then stays
+    /// valid.
     pub async fn end_session(&self, id: &TicketId) -> Result<EndedSession, TicketError> {
         let lookup = self.handle.look_up(id).await;
         if matches!(lookup, TicketLookup::Destroyed | TicketLookup::Expired) {
@@ -377,7 +378,8 @@ impl Tickets {
     /// number of peers that have not acknowledged.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`]. The session then lasts until it expires.
+    /// Returns [`TicketError::Unavailable`] if replication is unavailable. The session then lasts
+    /// until it expires.
     pub async fn replace_session(
         &self,
         id: &TicketId,

@@ -36,7 +36,7 @@ impl Replica {
     /// Stores state in a transient ticket. Returns when a majority of the ticket's view has it.
     ///
     /// # Errors
-    /// [`TicketError::TooLarge`], [`TicketError::Full`] or [`TicketError::Unavailable`].
+    /// Fails with [`TicketError::TooLarge`], [`TicketError::Full`] or [`TicketError::Unavailable`].
     pub async fn store_state(
         &self,
         state: Tst,
@@ -54,7 +54,7 @@ impl Replica {
     /// `claimant` gets the same result for a few seconds, so a request can be retried.
     ///
     /// # Errors
-    /// [`TicketError::Unavailable`] for as long as a majority of the ticket's view is unreachable.
+    /// Returns [`TicketError::Unavailable`] while a majority of the ticket's view is unreachable.
     pub async fn take_state(
         &self,
         id: &TicketId,
@@ -104,6 +104,9 @@ mod tests {
         };
         assert!(supports_format(&notes(&["keys.a", "reads.a"]), "a"));
         assert!(!supports_format(&notes(&["keys.a", "reads.b"]), "a"));
-        assert!(!supports_format(&notes(&[]), "a"), "an earlier release");
+        assert!(
+            !supports_format(&notes(&[]), "a"),
+            "older releases announce no formats"
+        );
     }
 }

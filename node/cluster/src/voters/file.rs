@@ -54,7 +54,8 @@ impl VoterFile {
                         codec::decode(encoded).map_err(|error| unreadable(error.to_string()))?;
                     file.is_stored = true;
                 }
-                // The host was cloned or renamed, so the Paxos state belongs to another node.
+                // An operator emptied the file, or it has another node's Paxos state because the
+                // host was cloned or renamed.
                 None if bytes.is_empty() || bytes.starts_with(HEADER_PREFIX.as_bytes()) => {}
                 None => {
                     return Err(unreadable(
@@ -70,7 +71,7 @@ impl VoterFile {
             Err(_) if folder.join("documents").exists() => {
                 file.record.history = VoterHistory::Complete
             }
-            // The next write reports a failure.
+            // Ignore a write error here, because the next write reports it.
             Err(_) => file.is_stored = file.write().is_ok(),
         }
         Ok(file)

@@ -1,5 +1,5 @@
-//! Drives the engine's voter reconfiguration (rules 43 to 46). It persists the voter record, sends
-//! the requests and copies the MFA records.
+//! Drives the engine's voter reconfiguration (rules 43 to 46 in `docs/internals/claims.md`). It
+//! persists the voter record, sends the requests and copies the MFA records.
 
 mod file;
 
@@ -52,7 +52,7 @@ pub struct VoterManager {
     config: LiveConfig,
     queries: PeerQueries,
     documents: Documents,
-    /// Held from an input to the engine until its result is stored.
+    /// Locked while the engine handles an input, until the resulting record is stored.
     file: Arc<Mutex<VoterFile>>,
     /// Held for a sequence of rounds. Contains the nodes that refused the last request.
     proposer: Arc<Mutex<BTreeSet<NodeName>>>,
@@ -112,7 +112,7 @@ impl VoterManager {
     /// Replaces a list whose majority is lost.
     ///
     /// # Errors
-    /// [`VoterRecoveryError`]
+    /// See [`VoterRecoveryError`].
     pub async fn recover(&self) -> Result<VoterList, VoterRecoveryError> {
         if self.handle.readiness() != castor_replication::driver::Readiness::Ready {
             return Err(VoterRecoveryError::NotReady);
@@ -242,7 +242,8 @@ impl VoterManager {
         }
     }
 
-    /// Returns the engine's action, and whether its record is on the disk.
+    /// Passes an event to the engine. Returns the resulting action, and whether its record is on
+    /// the disk.
     async fn step(&self, event: VoterEvent) -> Option<(VoterAction, bool)> {
         let this = self.clone();
         // Use a separate task, so that canceling the caller cannot lose the new record.

@@ -192,7 +192,7 @@ pub(super) fn watch_parent_directory(path: &Path) -> DirectoryWatcher {
 }
 
 impl DirectoryWatcher {
-    /// Waits for a change, a second at most.
+    /// Waits up to one second for a change.
     pub(super) fn wait(&self) {
         // The caller checks the file after a timeout too.
         let _ = self.changed.recv_timeout(POLL_INTERVAL);

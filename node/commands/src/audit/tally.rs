@@ -39,7 +39,7 @@ struct EventFields<'a> {
 /// The event counts of one node.
 #[derive(Clone, Debug)]
 pub(super) struct NodeTally {
-    /// Events in the interval, in the order of [`Action::ALL`].
+    /// Events in the interval, in the order of [`AuditAction::ALL`].
     pub(super) counts: Vec<u64>,
     /// Events in the interval, unknown actions included.
     pub(super) events: u64,
@@ -60,7 +60,7 @@ pub(super) struct EventGap {
 #[derive(Debug)]
 pub(super) struct AuditTally {
     pub(super) interval: ReportInterval,
-    /// Events in the interval, in the order of [`Action::ALL`].
+    /// Events in the interval, in the order of [`AuditAction::ALL`].
     pub(super) totals: Vec<u64>,
     pub(super) nodes: BTreeMap<String, NodeTally>,
     /// Actions that this version does not know, in the interval.

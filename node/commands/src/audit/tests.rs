@@ -226,7 +226,7 @@ fn gaps_in_node_logs_are_reported() {
     let missing = "cas4 has no lines in the interval";
     for (name, is_silent, period_secs, expected) in [
         (
-            "all there",
+            "no gaps",
             Box::new(|_: &str, _| false) as Box<dyn Fn(&str, i64) -> bool>,
             30,
             vec![],

@@ -7,7 +7,7 @@ use castor_api::doctor::expiry_warning;
 use castor_api::doctor::{CheckOutcome, Finding, finding};
 use castor_api::doctor::{LoginAddressStats, PrimaryRouting, ProbeResponse};
 
-/// Fewer sessions allow no conclusion about their IP addresses.
+/// The smallest sample for which the distribution of IP addresses is evaluated.
 const MIN_SAMPLE_SESSIONS: usize = 20;
 
 /// Checks that the public URL responds and redirects to its own login page.

@@ -204,7 +204,7 @@ fn change_key(common: &CommonArgs, action: &str, id: &str, message: &str) -> Com
     Ok(())
 }
 
-/// Returns the ids of the keys.
+/// Prints the ids of the added keys, and returns them.
 fn print_added_keys(
     common: &CommonArgs,
     response: &Value,

@@ -113,7 +113,7 @@ fn parse_row(row: &[Zeroizing<String>], indexes: [Option<usize>; 8]) -> ShibpidR
         deactivation,
     ] = cells;
     let value = |cell: Option<String>| cell.filter(|cell| !is_null(cell));
-    // A user can be called Null.
+    // "Null" can be a real user name.
     let identifier = |cell: Option<String>| {
         cell.filter(|cell| !is_null(cell) || ["null", "Null"].contains(&cell.as_str()))
     };

@@ -524,7 +524,7 @@ mod tests {
         }
         for json in [false, true] {
             let Err(CommandError::Failed(error)) = check(dir.path(), json) else {
-                panic!("a folder with nothing to read is good");
+                panic!("a folder without definitions must fail the check");
             };
             assert!(error.to_string().starts_with("no definitions"), "{error}");
         }

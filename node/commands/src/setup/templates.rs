@@ -44,8 +44,8 @@ pub struct NodeTemplateParams {
     pub extra_sections: String,
 }
 
-/// Returns the number of voters for a cluster of this size. Two voters could not tolerate the loss
-/// of either.
+/// Returns the number of voters for a cluster of this size. It is never two, because a quorum of
+/// two voters tolerates no failure.
 pub fn default_voter_count(nodes: usize) -> usize {
     if nodes < 3 { 1 } else { 3 }
 }

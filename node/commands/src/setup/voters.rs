@@ -14,7 +14,7 @@ fn voters_path(ca_dir: &Path) -> PathBuf {
     ca_dir.join("voters")
 }
 
-/// Returns the voters of the last run, which are none for a new cluster. Releases before 0.3 kept
+/// Returns the voters of the last run, or an empty set for a new cluster. Releases before 0.3 kept
 /// no file, and chose the first nodes by name.
 pub(super) fn read_previous(ca_dir: &Path, plan: &SetupPlan) -> anyhow::Result<VoterSet> {
     let path = voters_path(ca_dir);

@@ -2,8 +2,8 @@
 //!
 //! The CA, keys, users and service definitions are created once, and later edits to them are kept.
 //! The generated definition never takes precedence over one stored in the cluster. Archives are
-//! rewritten atomically on each run. The users file is written last, so that it exists only if its
-//! generated password was also shown.
+//! rewritten atomically on each run. The users file is written last, so that a failed run leaves no
+//! user whose generated password was never shown.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -26,9 +26,10 @@ const CHECKSUM_CHARS: usize = 16;
 pub(super) struct JoinToken {
     pub(super) cluster: String,
     pub(super) seeds: Vec<String>,
-    /// The CA certificates of `castor pki`, PEM; none if the cluster began with a token.
+    /// The CA certificates from `castor pki`, in PEM. Empty if the cluster was created from a
+    /// token.
     pub(super) cluster_cas: Vec<String>,
-    /// The CA certificates of the token, PEM; two while it is being replaced.
+    /// The CA certificates of the token, in PEM. There are two while the token is being replaced.
     pub(super) join_cas: Vec<String>,
     /// The initial key ring, in file format. The nodes may have rotated their keys since.
     pub(super) keyring: String,
@@ -43,7 +44,8 @@ pub(super) struct JoinToken {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum TokenIdentity {
-    /// `ca` signs it. `next` is already trusted, and takes over in the next replacement step.
+    /// `ca` signs the node's certificate. `next` is already trusted, and takes over in the next
+    /// replacement step.
     Signer {
         ca: PemCredential,
         next: Option<PemCredential>,
@@ -55,7 +57,7 @@ pub(super) enum TokenIdentity {
     },
 }
 
-/// A certificate and its private key, PEM.
+/// A certificate and its private key, in PEM.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct PemCredential {
     pub(super) certificate: String,

@@ -321,7 +321,8 @@ fn service_group(folder: &Path) -> Option<u32> {
     (rustix::process::geteuid().is_root() && existing.gid() != 0).then(|| existing.gid())
 }
 
-/// Returns only if the program cannot be started. The new process has never held the token.
+/// Replaces this process with `castor serve`, so that the token is not in the server's memory.
+/// Returns only on failure.
 fn exec_serve(args: &JoinArgs) -> anyhow::Error {
     let program = std::env::current_exe().unwrap_or_else(|_| "castor".into());
     let mut serve = std::process::Command::new(program);

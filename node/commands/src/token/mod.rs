@@ -240,7 +240,8 @@ fn create_ca(cluster: &str, now: WallMs) -> anyhow::Result<PemCredential> {
     })
 }
 
-/// The cluster's CA allows no intermediate CAs, so the token gets a second CA, and `ca.key` stays where it is.
+/// Creates a token for an existing cluster. It gets a CA of its own, because the cluster CA allows
+/// no intermediates and `ca.key` must not be copied into the token.
 fn create_for_existing(dir: &Path, now: WallMs, rng: &Rng) -> anyhow::Result<JoinToken> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     if dir.join(JOIN_KEYRING).exists() {

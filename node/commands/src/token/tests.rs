@@ -77,7 +77,7 @@ fn single_node_token_carries_no_other_credentials() {
     let mut signing = signing_token();
     let line = signing.format().unwrap().to_string();
     let TokenIdentity::Signer { ca, .. } = signing.identity.clone() else {
-        panic!("a signing token")
+        panic!("expected a signing token")
     };
     let other = signing
         .credential_for(&NodeName::parse("cas1").unwrap(), None, NOW)

@@ -76,14 +76,18 @@ fn file_overrides_cluster_and_cluster_overrides_default() {
 
     std::fs::write(&file, "[web]\nprimary_color = \"#123456\"\n").unwrap();
     live.reload().unwrap();
-    assert_eq!(minutes(&live), (30, 720), "over a reload");
+    assert_eq!(minutes(&live), (30, 720), "kept across a reload");
     std::fs::write(&file, "[web]\nprimary_color = 5\n").unwrap();
     live.reload().unwrap_err();
     live.apply_cluster_settings(settings(&[("web.title", "\"New\"")]));
-    assert_eq!(live.load().web.title, "New", "beside a broken file");
+    assert_eq!(
+        live.load().web.title,
+        "New",
+        "applied despite an invalid file"
+    );
     assert_eq!(live.load().web.primary_color.0, "#123456");
     live.apply_cluster_settings(ClusterSettingMap::new());
-    assert_eq!(minutes(&live), (120, 480), "the defaults again");
+    assert_eq!(minutes(&live), (120, 480), "the defaults are restored");
     assert_eq!(live.load().web.title, "Castor");
 }
 
@@ -188,7 +192,7 @@ fn change_is_validated_against_all_sources() {
     assert_eq!(
         live.load().tickets.tgt.idle.as_secs(),
         3 * 3600,
-        "nothing has changed"
+        "validation must not apply the change"
     );
 }
 

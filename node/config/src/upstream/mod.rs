@@ -184,8 +184,8 @@ impl std::fmt::Display for UserPatternError {
 }
 
 impl UpstreamConfig {
-    /// Returns the protocol settings, or `None` unless there is exactly one protocol. Validation
-    /// rules that out.
+    /// Returns the protocol settings if exactly one protocol is configured, which validation
+    /// guarantees.
     pub fn protocol(&self) -> Option<UpstreamProtocolConfig<'_>> {
         let protocols = [
             self.oidc.as_ref().map(UpstreamProtocolConfig::Oidc),

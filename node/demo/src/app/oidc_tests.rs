@@ -228,13 +228,13 @@ async fn logout_token_ends_its_session() {
         sign_token(JwtKind::LogoutToken, &claims)
     };
     for (case, token, expected) in [
-        ("nothing", String::new(), 400),
+        ("empty token", String::new(), 400),
         (
             "an id_token",
             sign_token(JwtKind::IdToken, &fixture.claims()),
             400,
         ),
-        ("another purpose", token_with("events", json!({})), 400),
+        ("no logout event", token_with("events", json!({})), 400),
         ("with a nonce", token_with("nonce", json!("n")), 400),
         ("another session", token_with("sid", json!("s2")), 200),
     ] {

@@ -234,7 +234,7 @@ impl SamlApp {
             destination: &format!("{}acs", self.app.url),
             audience: ENTITY_ID,
             now: self.now(),
-            // The demo has one clock.
+            // The SP and the IdP run on the same host, so there is no clock skew.
             skew: SignedDuration::ZERO,
             keys: std::slice::from_ref(&*self.app.setup.credential),
         };

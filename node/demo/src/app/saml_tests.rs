@@ -162,7 +162,10 @@ async fn either_side_can_end_the_session() {
         (Some(&*fixture.idp_credential), 302),
     ] {
         let (status, ..) = fixture.get(fixture.saml_port, "/", &cookie).await;
-        assert_eq!(status, 200, "the session is still there");
+        assert_eq!(
+            status, 200,
+            "an unverified logout request must not end the session"
+        );
         let path =
             binding::redirect::build_url("/slo", SamlMessageKind::Request, &text, None, credential);
         let (status, headers, _) = fixture.get(fixture.saml_port, &path.unwrap(), "").await;

@@ -19,7 +19,7 @@ pub(super) struct CasSession {
     pub(super) user: String,
     /// The service URL for which the ticket was issued.
     pub(super) service: String,
-    /// Masked.
+    /// The masked ticket id.
     pub(super) ticket: String,
     pub(super) tag: String,
     pub(super) issuer: Option<String>,

@@ -84,7 +84,7 @@ pub(super) async fn start_fixture() -> Fixture {
     let listener =
         castor_server::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), None).unwrap();
     let ListenAddress::Tcp(address) = listener.listen().clone() else {
-        panic!("TCP")
+        panic!("expected a TCP address")
     };
     let mock = castor_server::run(listener, router, options(Some(TlsAcceptor::new(&tls))));
     let public_url = format!("https://127.0.0.1:{}/cas", address.port());
@@ -185,7 +185,7 @@ async fn user_is_redirected_to_login_and_accepted_with_ticket() {
     }
     assert!(
         !page.contains("secretsecret"),
-        "a whole ticket is on the page"
+        "the page contains an unmasked ticket"
     );
 
     // The session is not valid for the other application.

@@ -13,8 +13,8 @@ const QUIET_ZONE: i32 = 4;
 const MAX_RUN_BYTES: usize = 20;
 
 /// Renders text as a QR code in an `svg` element without scripts or styles, always black on white.
-/// Screen readers skip it, so the page must also provide the text. Returns `None` above 2 KiB,
-/// which a [`super::TotpSecret::otpauth_uri`] never reaches.
+/// Screen readers skip it, so the page must also provide the text. Returns `None` if the text is
+/// longer than about 2 KiB, which a [`super::TotpSecret::otpauth_uri`] never reaches.
 pub fn qr_code_svg(text: &str) -> Option<SecretText> {
     let code = QrCode::encode_text(text, QrCodeEcc::Medium).ok()?;
     let size = code.size() + 2 * QUIET_ZONE;

@@ -4,7 +4,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::SecretText;
 
-/// Applies after encoding. Longer labels would make the QR code too dense for cameras.
+/// The maximum length of a percent-encoded label. Longer labels would make the QR code too dense
+/// for cameras.
 const MAX_LABEL_BYTES: usize = 180;
 
 /// Everything but the unreserved characters of RFC 3986. A space becomes `%20`, because apps
@@ -56,8 +57,8 @@ pub fn issuer(title: &str, location: &str) -> String {
     title + &location
 }
 
-/// Removes colons, which separate the issuer from the name. Some apps reject a URI even if the
-/// colon is encoded.
+/// Percent-encodes and truncates a label. Colons are removed, because they separate the issuer from
+/// the name. Some apps reject a URI even if the colon is encoded.
 fn encode_label(text: &str) -> String {
     let text = text.replace(':', " ");
     let words: Vec<&str> = text.split_whitespace().collect();

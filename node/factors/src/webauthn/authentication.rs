@@ -39,7 +39,7 @@ impl WebauthnAssertion {
     /// Parses the JSON that the page's script sends.
     ///
     /// # Errors
-    /// [`WebauthnError::TooLong`] or [`WebauthnError::Malformed`].
+    /// Fails if the JSON is too long or malformed.
     pub fn parse(text: &str) -> Result<Self, WebauthnError> {
         parse_response(text)
     }
@@ -108,7 +108,7 @@ impl RelyingParty {
     /// *Security*: the caller must accept the challenge only once.
     ///
     /// # Errors
-    /// Returns the first check that fails.
+    /// Returns the error of the first check that fails.
     pub fn verify(
         &self,
         assertion: &WebauthnAssertion,

@@ -45,7 +45,7 @@ impl WebauthnCredential {
     /// Checks that an imported record is usable.
     ///
     /// # Errors
-    /// [`WebauthnError::Malformed`] or [`WebauthnError::UnknownAlgorithm`].
+    /// Fails if the id is malformed or the public key is unsupported.
     pub fn validate(&self) -> Result<(), WebauthnError> {
         let id = base64url::decode(&self.id);
         if !id.is_some_and(|id| (1..=MAX_CREDENTIAL_ID_BYTES).contains(&id.len())) {

@@ -36,9 +36,9 @@ pub type Challenge = [u8; 32];
 /// What a key is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialUse {
-    /// After the password. Any key is accepted, even without a PIN.
+    /// A second factor after the password. Any key is accepted, even without a PIN.
     SecondFactor,
-    /// Without a password. The key must verify the user by PIN or biometrics.
+    /// A passwordless login. The key must verify the user by PIN or biometrics.
     Passkey,
 }
 
@@ -54,8 +54,8 @@ impl CredentialUse {
 /// The user account in a ceremony.
 #[derive(Clone, Copy)]
 pub struct WebauthnUser<'a> {
-    /// At most 64 bytes, shared by all of the user's credentials. They must be random, because some
-    /// keys disclose them freely.
+    /// The user handle of at most 64 bytes, shared by all of the user's credentials. It must be
+    /// random, because some keys disclose it freely.
     pub handle: &'a [u8],
     /// The name that the browser shows beside the key.
     pub name: &'a str,

@@ -102,15 +102,15 @@ mod tests {
         assert!(is_valid_key(&format!("a5010203262001215820{X}225820{Y}")));
         for (case, invalid) in [
             (
-                "coordinates are exchanged",
+                "swapped coordinates",
                 format!("a5010203262001215820{Y}225820{X}"),
             ),
             ("curve P-384", format!("a5010203262002215820{X}225820{Y}")),
             ("ES384", format!("a501020338222001215820{X}225820{Y}")),
-            ("a point as half", format!("a5010203262001215820{X}22f5")),
+            ("compressed point", format!("a5010203262001215820{X}22f5")),
             ("no algorithm", format!("a401022001215820{X}225820{Y}")),
             (
-                "X twice",
+                "duplicate x coordinate",
                 format!("a6010203262001215820{X}215820{X}225820{Y}"),
             ),
         ] {

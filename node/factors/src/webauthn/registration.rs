@@ -67,7 +67,7 @@ impl RelyingParty {
     /// accept the challenge only once.
     ///
     /// # Errors
-    /// Returns the first check that fails.
+    /// Returns the error of the first check that fails.
     pub fn register(
         &self,
         response_json: &str,
@@ -95,7 +95,7 @@ impl RelyingParty {
     }
 }
 
-/// The attestation statement is ignored.
+/// Extracts `authData` from an attestation object. The attestation statement is ignored.
 fn extract_authenticator_data(attestation_object: &[u8]) -> Result<&[u8], WebauthnError> {
     let mut data = None;
     let parsed = CborReader::new(attestation_object).and_then(|mut reader| {

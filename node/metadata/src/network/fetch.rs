@@ -17,7 +17,7 @@ use castor_util::clock;
 
 /// The cache limit per MDQ server, which exceeds the size of any federation.
 pub(super) const MAX_MDQ_ENTRIES: usize = 10_000;
-/// How long a negative MDQ result is cached at most. The SP may be about to join.
+/// The maximum time to cache a negative MDQ result, because the SP may soon join the federation.
 const MAX_NOT_FOUND_TTL: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Debug)]

@@ -29,7 +29,7 @@ use castor_util::clock;
 use fetch::{FetchJob, add_elapsed};
 
 pub(crate) const MAX_CONCURRENT_DOWNLOADS: usize = 8;
-/// Caps a node's rank, and so the number of intervals that it waits for other nodes.
+/// Caps a node's rank: the number of nodes that try a URL before it, one interval each.
 const MAX_RANK: usize = 5;
 /// The shorter delay that applies while logins fail for lack of cached metadata.
 const URGENT_DELAY_PER_RANK: Duration = Duration::from_secs(5);
@@ -57,8 +57,8 @@ pub struct MetadataFetcher {
 }
 
 impl MetadataResolver {
-    /// Fetches the URLs that are due, if it is this node's turn. This can take long on a slow link.
-    /// A concurrent call fetches the remaining URLs.
+    /// Fetches the URLs that are due, if it is this node's turn. This can take a long time on a
+    /// slow link. A concurrent call fetches the remaining URLs.
     #[boxed]
     pub async fn fetch_due(&self, services: &ServiceRegistry, now: Timestamp) {
         let Some(fetcher) = &self.0.network else {

@@ -191,7 +191,7 @@ fn response_includes_state_and_issuer() {
     let AuthorizationResponse::Form(action, fields) =
         callback.build_response(Some(ISSUER), Ok(&code))
     else {
-        panic!("no form");
+        panic!("expected a form response");
     };
     assert_eq!(action, callback.redirect_uri);
     assert_eq!(

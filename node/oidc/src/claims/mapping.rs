@@ -96,8 +96,8 @@ impl ClaimMapping {
             .unwrap_or_default()
     }
 
-    /// Builds those of `claims` for which the user has an attribute. For a service that releases
-    /// attributes without scopes, pass the attribute names.
+    /// Builds each claim in `claims` for which the user has an attribute. For a service that
+    /// releases attributes without scopes, pass the attribute names.
     pub fn build_claims<'a>(
         &self,
         claims: impl IntoIterator<Item = &'a str>,

@@ -224,7 +224,7 @@ impl SignedInRequest {
         &self.session.tgt.principal.name
     }
 
-    /// Returns the MFA store, or an error response.
+    /// Returns the MFA manager, or an error response.
     fn factors(&self) -> Result<&MfaManager, Box<Response>> {
         let factors = self.site.sso.factors.as_ref();
         factors.ok_or_else(|| Box::new(self.context().error(ErrorPageKind::NotReady)))
@@ -241,7 +241,7 @@ impl SignedInRequest {
         self.form.single(name).ok().flatten().unwrap_or_default()
     }
 
-    /// Notifies the user by mail. `event` must be the same if a form is submitted twice.
+    /// Notifies the user by mail. `event_id` must be the same if a form is submitted twice.
     fn notify_user(&self, notification: MfaEvent, event: &str) {
         let user = &self.session.tgt.principal;
         let context = self.context();

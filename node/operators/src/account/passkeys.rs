@@ -15,7 +15,7 @@ use castor_web::form::encode;
 use castor_web::paths::LOGIN;
 
 pub(super) const PASSWORDLESS_PATH: &str = "/alone";
-/// The query of the page after a key was removed.
+/// The query string of the redirect that follows the removal of a key.
 pub(super) const REMOVED_QUERY: &str = "removed";
 
 impl SignedInRequest {

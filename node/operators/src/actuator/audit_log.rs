@@ -17,7 +17,7 @@ use castor_audit::AuditAction;
 use castor_proto::time::WallMs;
 use castor_services::pattern::{MatchMode, Pattern, PatternError, UndecidableMatchError};
 
-/// The node keeps no older events.
+/// The longest interval that a query may specify.
 const MAX_INTERVAL_DAYS: i64 = 366;
 const MAX_INTERVAL_BYTES: usize = 64;
 

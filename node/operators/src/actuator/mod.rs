@@ -67,7 +67,7 @@ struct ActuatorInner {
 pub struct ActuatorParts {
     /// Performs and audits operations on sessions.
     pub admin: Admin,
-    /// Service definitions, sources of users, and attribute release.
+    /// Service definitions, account sources, and attribute release.
     pub sso: Arc<Sso>,
     /// The handle of the ticket replica.
     pub handle: ReplicationHandle,

@@ -62,7 +62,7 @@ pub(super) async fn query(
     }
 }
 
-/// `/ticketRegistry/clean`: refused, with the reason.
+/// `/ticketRegistry/clean`: always fails, because nodes remove expired tickets automatically.
 pub(super) async fn clean() -> Response {
     let message = "every node removes expired tickets by itself; there is nothing to clean";
     let mut response = error_response(StatusCode::METHOD_NOT_ALLOWED, message);

@@ -158,8 +158,8 @@ fn describe_unix_peer(uid: u32, pid: Option<i32>) -> String {
     format!("uid {uid}{}{pid}", name.unwrap_or_default())
 }
 
-/// Reads only `/etc/passwd`: a directory lookup could block, and the uid already identifies the
-/// user.
+/// Looks up `uid` in `/etc/passwd` only. A directory lookup could block, and the uid already
+/// identifies the user.
 fn local_user_name(uid: u32) -> Option<String> {
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     users.lines().find_map(|line| {

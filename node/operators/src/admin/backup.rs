@@ -32,7 +32,7 @@ use castor_sso::factors::kinds;
 
 pub(super) const MAX_BODY_BYTES: usize = 256 << 20;
 
-/// Only local processes may export keys or replace all documents.
+/// Rejects remote clients, because only local processes may export keys or replace all documents.
 fn reject_remote(actor: &Actor) -> Option<Response> {
     let message = "only the Unix socket ops.admin_socket makes and restores backups";
     actor
@@ -210,7 +210,7 @@ struct MfaDocumentHeader {
     user: String,
     /// Present only in a hardware token.
     serial: Option<String>,
-    /// Present only in a day bypass code.
+    /// Present only in a temporary bypass code.
     #[serde(rename = "stands_for")]
     replaces: Option<IgnoredAny>,
 }

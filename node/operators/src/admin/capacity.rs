@@ -17,7 +17,7 @@ use super::{Admin, AdminError};
 use castor_cluster::peer_query::PeerQueries;
 
 const QUERY_TOPIC: &str = "peaks";
-/// The time after a start within which the peers become reachable.
+/// Delays the first update, so that the peers have time to connect.
 const STARTUP_DELAY: Duration = Duration::from_secs(60);
 /// How often the metrics are updated.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3_600);

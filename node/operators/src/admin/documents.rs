@@ -29,8 +29,8 @@ use castor_services::duplicates::{self, ServiceIdentity};
 /// The maximum number of documents in one request.
 const MAX_CHANGES: usize = 10_000;
 
-/// With more new definitions, searching every stored text for each of them takes longer than
-/// parsing it once.
+/// Above this number of new definitions, parsing all stored definitions is faster than searching
+/// their text for each new one.
 const MAX_PREFILTERED_CHANGES: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ fn parse_kind(name: &str) -> Option<&'static str> {
 /// Stores and audits an operator's changes, and waits until this node has applied them.
 ///
 /// # Errors
-/// [`DocumentChangeError`].
+/// Fails if the changes are invalid, conflict with another change, or cannot be stored.
 pub(crate) async fn apply_changes(
     services: &Arc<ServiceRegistry>,
     audit: &Audit,

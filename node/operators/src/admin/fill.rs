@@ -2,7 +2,7 @@
 //!
 //! This works only if the configuration names a folder that `castor demo` has created and marked.
 //! The sessions are realistic (10 attributes, the configured lifetimes), but no browser has a
-//! cookie for them. The same numbers give the same principals.
+//! cookie for them. The principal is derived from the session's number.
 //!
 //! The session limit applies, and each session waits for the acknowledgments of the peers.
 
@@ -30,7 +30,7 @@ use castor_audit::AuditAction;
 const MAX_SESSIONS_PER_REQUEST: u64 = 20_000;
 /// High enough to fill the batches between nodes.
 const CONCURRENCY: u64 = 128;
-/// Number of different principals; after them the names repeat.
+/// The number of distinct principals. Further sessions reuse them.
 const PRINCIPALS: u64 = 100_000;
 /// Identifies a folder of `castor demo`.
 const MARKER_FILE: &str = "demo.json";

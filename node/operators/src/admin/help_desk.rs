@@ -1,4 +1,4 @@
-//! Limits the users on whom the help desk may act, and issues day bypass codes to users who are
+//! Limits the users on whom the help desk may act, and issues bypass codes to users who are
 //! temporarily without their second factor.
 
 use std::time::Duration;
@@ -81,13 +81,13 @@ const MAX_INSPECTED_SESSIONS: usize = 100;
 const SWEEP_DELAY: Duration = Duration::from_secs(5);
 const MAX_SWEEP_ATTEMPTS: usize = 12;
 
-/// Resolves the user name, and checks that the operator may reset or bypass this user's
-/// factors.
+/// Resolves the user name, and checks that the operator may reset or bypass this user's factors.
 ///
 /// *Security*: the help desk could otherwise take over an administrator's account.
 ///
 /// # Errors
-/// [`HelpDeskError`].
+/// Fails if the operator may not act on this user, the name is ambiguous, or the MFA record cannot
+/// be read.
 pub(super) async fn authorize_mfa_change(
     admin: &Admin,
     agent: &SupportAgent,
@@ -225,7 +225,7 @@ pub(super) async fn is_operator(admin: &Admin, user: &str) -> Option<bool> {
     (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
 }
 
-/// Issues a day bypass code. Continues if the client disconnects.
+/// Issues a temporary bypass code. Continues if the client disconnects.
 pub(crate) async fn issue_day_bypass(
     admin: &Admin,
     agent: &SupportAgent,
@@ -280,8 +280,8 @@ async fn perform_bypass_issue(
     Ok(outcome)
 }
 
-/// Revokes a day bypass code, and ends the sessions that were started with it. Continues if the
-/// client disconnects.
+/// Revokes a temporary bypass code, and ends the sessions that were started with it. Continues if
+/// the client disconnects.
 pub(crate) async fn revoke_day_bypass(
     admin: &Admin,
     agent: &SupportAgent,

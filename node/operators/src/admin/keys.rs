@@ -79,7 +79,7 @@ pub(super) async fn install(
     audit_and_respond(&admin, &actor, AuditAction::KeyInstalled, result)
 }
 
-/// `POST /admin/v1/keys/use`: has all nodes use the installed key.
+/// `POST /admin/v1/keys/use`: makes the installed key the current one on all nodes.
 pub(super) async fn promote(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

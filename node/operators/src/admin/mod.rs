@@ -156,7 +156,7 @@ pub struct AdminParts {
     pub handle: ReplicationHandle,
     /// The keys of the cluster.
     pub keys: KeyManager,
-    /// Stops all nodes together.
+    /// Saves the sessions when the whole cluster shuts down.
     pub snapshots: SessionSnapshots,
     /// The audit log.
     pub audit: Audit,
@@ -293,7 +293,7 @@ impl Admin {
         self
     }
 
-    /// Enables queries to peers, and registers the handlers for theirs.
+    /// Enables queries to peers, and registers the handlers for incoming queries.
     #[must_use]
     pub fn with_peer_queries(mut self, queries: Option<PeerQueries>) -> Self {
         if let Some(queries) = &queries {
@@ -366,7 +366,8 @@ impl Admin {
         self.health.status().await
     }
 
-    /// Returns the routes below `/admin/v1`, protected by `access`.
+    /// Returns the routes below `/admin/v1` and the actuator endpoint `throttles`, protected by
+    /// `access`.
     pub fn router(&self, access: AdminAccess) -> Router {
         Router::new()
             .route("/admin/v1/status", get(api::status))

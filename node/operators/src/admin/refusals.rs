@@ -3,8 +3,8 @@
 //! Each node keeps only its own refusals since its start, so the queried node collects them from
 //! its peers.
 //!
-//! *Security*: the help desk can look up the refusals of a caller, but never those of users with
-//! more privileges. It sees no client addresses and no details about directories.
+//! *Security*: the help desk can look up the refusals of a user who asks for help, but never those
+//! of users with more privileges. It sees no client addresses and no details about directories.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -33,7 +33,7 @@ use castor_user::{SessionData, UserKey, UserName};
 /// The default number of sessions in a response.
 const DEFAULT_SESSION_LIMIT: usize = 100;
 pub const MAX_SESSION_LIMIT: usize = 10_000;
-/// Limits the requests that end sessions. Each continues after its client has disconnected.
+/// Limits the requests that end sessions, because they keep running after the client disconnects.
 const MAX_CONCURRENT_TERMINATIONS: usize = 4;
 /// How many sessions are ended concurrently. Each waits for every peer.
 const TERMINATION_CONCURRENCY: usize = 32;
@@ -65,7 +65,7 @@ pub struct SessionFilter {
     /// Selects sessions that were created under a key which has since been removed.
     #[serde(skip)]
     pub key_removed: bool,
-    /// Selects sessions that were started with a day bypass code.
+    /// Selects sessions that were started with a temporary bypass code.
     #[serde(skip)]
     pub by_day_bypass: bool,
     /// Excludes this session.
@@ -103,8 +103,8 @@ impl SessionFilter {
     /// Returns revocations for the pending logins of every user who loses all sessions, or all but
     /// the current one.
     fn revocations(&self) -> Vec<LoginRevocation> {
-        // A pending login of a name's previous owner fails the account check anyway, and that of
-        // the new owner must survive.
+        // A pending login of a name's previous owner fails the account check anyway, and the new
+        // owner's pending login must not be revoked.
         let is_partial = self.accounts.is_some()
             || self.handle.is_some()
             || self.service.is_some()
@@ -119,7 +119,7 @@ impl SessionFilter {
             &self.users,
         ) {
             _ if is_partial => Vec::new(),
-            // The name comes from the session that stays, so it is canonical.
+            // The name comes from the excluded session, so it is canonical.
             (Some(user), _) if self.except.is_some() => vec![LoginRevocation::for_user(user)],
             (Some(typed), _) => vec![LoginRevocation::for_typed_name(typed)],
             (None, Some(users)) => users

@@ -257,7 +257,7 @@ async fn drain_and_resume_are_audited_with_actor() {
     let (code, _) = TestRequest::new("GET", "/admin/v1/drain")
         .send(&socket)
         .await;
-    assert_eq!(code, 405, "reading changes nothing");
+    assert_eq!(code, 405, "GET must not drain the node");
     let events = fixture.audit_events();
     let actions: Vec<_> = events.iter().map(|line| &line["action"]).collect();
     assert_eq!(actions, ["NODE_DRAINED", "NODE_RESUMED"]);
@@ -274,8 +274,8 @@ async fn lists_most_recent_sessions_and_ends_all() {
             .create_session(&format!("user{number}"), "192.0.2.1")
             .await;
     }
-    // Waits until the clock of the replica has moved on, so that the next sessions are used later than the first. Two
-    // milliseconds, because readers and the engine may round differently.
+    // Let the replica's clock advance, so that the next sessions have a later time of last use.
+    // Wait two milliseconds, because readers and the engine may round differently.
     let before = fixture.node.handle.now();
     while fixture.node.handle.now() <= before + 1 {
         tokio::task::yield_now().await;
@@ -589,7 +589,7 @@ async fn sessions_are_ended_after_client_disconnects() {
     };
     tokio::select! {
         biased;
-        (code, _) = end.send(&socket) => panic!("answered {code} before it could be given up"),
+        (code, _) = end.send(&socket) => panic!("the request completed with {code} before it could be canceled"),
         () = tokio::task::yield_now() => {}
     }
     let store = fixture.node.handle.store();
@@ -599,5 +599,5 @@ async fn sessions_are_ended_after_client_disconnects() {
         }
     };
     let ended = tokio::time::timeout(std::time::Duration::from_secs(20), ended).await;
-    assert!(ended.is_ok(), "some sessions live on");
+    assert!(ended.is_ok(), "not all sessions were ended");
 }

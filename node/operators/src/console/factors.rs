@@ -254,7 +254,8 @@ async fn reset(request: SignedInRequest) -> Response {
     }
 }
 
-/// `POST /console/factors/pass`: issues a day bypass code to `user`, or revokes it with `end`.
+/// `POST /console/factors/pass`: issues a temporary bypass code to `user`, or revokes it with
+/// `end`.
 async fn day_bypass(request: SignedInRequest) -> Response {
     let (ref user, return_path) = match request.target_user() {
         Ok(target) => target,

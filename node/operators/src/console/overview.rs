@@ -84,8 +84,8 @@ async fn show(request: SignedInRequest) -> Response {
     )
 }
 
-/// Runs the checks of `castor doctor` that need no probe. They only count invalid files, so this
-/// node's file errors are appended.
+/// Runs the checks of `castor doctor` that need no probe. The checks report only the number of
+/// invalid files, so this node's file errors are appended.
 fn finding_rows(request: &SignedInRequest, diagnostics: &ClusterDiagnostics) -> Vec<Value> {
     let now = i64::try_from(request.site.sso.replica.date_now().as_secs()).unwrap_or(i64::MAX);
     let checks = doctor::run_checks(diagnostics, now).into_iter();

@@ -35,7 +35,7 @@ pub(super) const PAGE: ConsolePage = ConsolePage {
 
 pub(super) const PATH: &str = "/throttled";
 pub(super) const CLEAR_PATH: &str = "/throttled/free";
-/// The latest failures come first.
+/// The list is truncated to the counters with the latest failures.
 const MAX_ROWS: usize = 200;
 
 fn routes(console: &Console) -> Router<Console> {

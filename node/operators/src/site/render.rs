@@ -57,7 +57,7 @@ pub(crate) type MessageSources = [&'static str; 2];
 pub(crate) struct SiteRenderer {
     templates: Environment<'static>,
     /// `None` for the account page, which uses the reloadable messages of
-    /// [`castor_web::SiteRenderer`].
+    /// [`castor_web::PageRenderer`].
     console_messages: Option<Messages>,
 }
 

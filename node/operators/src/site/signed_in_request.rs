@@ -149,7 +149,7 @@ pub(crate) struct UncheckedRequest<'a, S: Site> {
 }
 
 impl<S: Site> UncheckedRequest<'_, S> {
-    /// Renders a 403 page with the message `refused_{why}`.
+    /// Renders a 403 page with the message `refused_<reason>`.
     pub(crate) fn refuse(&self, why: &str, name: &str) -> Response {
         self.refuse_with_status(StatusCode::FORBIDDEN, why, name)
     }

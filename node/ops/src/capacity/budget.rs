@@ -6,9 +6,9 @@ use castor_replication::engine::DEFAULT_MAX_BYTES;
 use super::machine;
 
 const MIB: u64 = 1 << 20;
-/// A node without tickets and requests.
+/// The memory of an idle node without tickets.
 const BASE_BYTES: u64 = 48 * MIB;
-/// One password check at the default cost.
+/// The memory of one password check at the default cost.
 const PASSWORD_CHECK_BYTES: u64 = 19 * MIB;
 /// The buffers of HTTP and TLS with the longest request head, and the state of a request.
 const CONNECTION_BYTES: u64 = 128 << 10;
@@ -18,18 +18,18 @@ const LIMIT_PER_THREAD: u64 = 64 * MIB;
 /// Enough for a few thousand sessions. A node with less memory cannot check a password either.
 const MIN_STORE_BYTES: u64 = 2 * MIB;
 
-/// The shares of one process. Sizes are in bytes.
+/// The memory budget of one process. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryBudget {
     /// Threads that serve requests.
     pub request_threads: usize,
     /// Threads that check passwords.
     pub password_threads: usize,
-    /// All concurrent password checks.
+    /// The memory for all concurrent password checks.
     pub password_bytes: u64,
     /// Open connections of users and services, on all listeners.
     pub connections: usize,
-    /// All large request bodies.
+    /// The memory for all large request bodies.
     pub body_bytes: u64,
     /// The size of the ticket store at which logins are refused.
     pub store_bytes: u64,

@@ -102,7 +102,7 @@ impl PeakRecorder {
     /// Samples the counters and saves the peaks periodically, until the task is aborted.
     pub async fn run(self) {
         let mut progress = self.0.parts.handle.progress();
-        // Without replication the node stops anyway.
+        // An error means that replication has stopped, and the node is about to exit.
         let _ = progress.wait_for(|progress| progress.bootstrapped).await;
         let sampling = async {
             let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
@@ -126,7 +126,7 @@ impl PeakRecorder {
     pub async fn save(&self) {
         self.sample().await;
         let inner = Arc::clone(&self.0);
-        // An error is a panic, which has been logged.
+        // The task fails only if it panics, and the panic has been logged.
         let _ = tokio::task::spawn_blocking(move || inner.peaks.save()).await;
         self.0.stored.set(self.0.peaks.problem().is_none().into());
     }
@@ -198,7 +198,7 @@ impl PeakRecorder {
             cpu_secs: machine::cpu_time().unwrap_or_default().as_secs_f64(),
             password_cpu_secs: password_cpu.get(),
         };
-        // Bootstrapping is not user load, and the node may not know the date yet.
+        // Bootstrapping is not user load, and the node may not know the wall-clock time yet.
         if handle.readiness() == Readiness::Bootstrapping {
             *lock(&self.0.window) = RateWindow::starting_with(reading);
             return;

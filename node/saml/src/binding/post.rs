@@ -76,7 +76,7 @@ pub fn parse_signature(
 ///
 /// # Errors
 ///
-/// [`signature::Error::Signing`] if the cryptographic library fails.
+/// [`signature::XmlSignatureError::Signing`] if the cryptographic library fails.
 pub fn signed_form_fields(
     kind: SamlMessageKind,
     message: &str,

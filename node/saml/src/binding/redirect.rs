@@ -19,7 +19,7 @@ const COMPRESSION_LEVEL: u8 = 6;
 
 const DEFLATE_ENCODING: &str = "urn:oasis:names:tc:SAML:2.0:bindings:URL-Encoding:DEFLATE";
 
-/// A message that was decoded from a query.
+/// A message that was decoded from a query or a posted form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedirectMessage {
     pub kind: SamlMessageKind,

@@ -29,11 +29,11 @@ pub struct ExtractInfo {
     pub signer: Option<Certificate>,
 }
 
-/// Validates metadata like [`read`](super::read), and passes the parts about SPs to `write` in
-/// chunks.
+/// Validates metadata like [`parse_metadata`](super::parse_metadata), and passes the parts about
+/// SPs to `write` in chunks.
 ///
-/// The concatenated chunks are unsigned metadata, in which [`read`](super::read) finds the same
-/// SPs.
+/// The concatenated chunks are unsigned metadata, in which
+/// [`parse_metadata`](super::parse_metadata) finds the same SPs.
 ///
 /// # Errors
 ///

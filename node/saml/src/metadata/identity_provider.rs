@@ -44,8 +44,8 @@ pub struct LocalIdpMetadata {
     pub error_url: Option<String>,
     /// The certificates of the current and upcoming signing keys.
     pub signing: Vec<Certificate>,
-    /// If there is one, SPs encrypt the `NameID` in logout requests. Leave this empty unless they
-    /// can be decrypted.
+    /// If there is one, SPs encrypt the `NameID` in logout requests. Leave this empty unless the
+    /// IdP can decrypt it.
     pub encryption: Vec<Certificate>,
     pub logout_services: Vec<SamlEndpoint>,
     pub name_id_formats: Vec<String>,
@@ -128,7 +128,7 @@ impl LocalIdpMetadata {
         draft.into_text()
     }
 
-    /// The schema prescribes the order.
+    /// Writes the `IDPSSODescriptor`. The schema prescribes the order of its children.
     fn write_role(&self, writer: &mut XmlWriter) {
         let want_signed = self.want_requests_signed.to_string();
         let attributes = XmlAttributes::new()

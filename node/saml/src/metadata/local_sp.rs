@@ -63,7 +63,7 @@ impl LocalSpMetadata<'_> {
         draft.into_text()
     }
 
-    /// The schema prescribes the order.
+    /// Writes the `SPSSODescriptor`. The schema prescribes the order of its children.
     fn write_role(&self, writer: &mut XmlWriter) {
         let attributes = [
             ("protocolSupportEnumeration", PROTOCOL.uri),

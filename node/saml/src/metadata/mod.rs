@@ -1,8 +1,8 @@
 //! Parses and writes SAML metadata.
 //!
-//! - [`read`] parses the metadata of one SP or of a federation, and returns the SPs that the caller
-//!   selects. [`TrustPolicy`] has the conditions for accepting it. [`extract()`] reduces it to the
-//!   parts about SPs.
+//! - [`parse_metadata`] parses the metadata of one SP or of a federation, and returns the SPs that
+//!   the caller selects. [`TrustPolicy`] has the conditions for accepting it. [`extract()`] reduces
+//!   it to the parts about SPs.
 //! - [`ServiceProvider`] describes one SP, and selects the endpoint for a message to it.
 //! - [`LocalIdpMetadata`] writes our IdP metadata, and [`find_entity`] finds a federation's copy of
 //!   it.

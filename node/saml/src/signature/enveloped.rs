@@ -111,8 +111,8 @@ pub fn is_signed(element: &Element) -> bool {
 /// Verifies the signature of an element. If it is not the root, the caller must check the enclosing
 /// elements and their IDs.
 ///
-/// Keep using the same [`Element`] afterwards. The result does not apply to another parse of the
-/// text.
+/// Keep using the same [`Element`] afterwards. Do not parse the text again, because only this tree
+/// was verified.
 ///
 /// # Errors
 ///

@@ -186,7 +186,7 @@ fn document_reference_is_valid_only_on_root() {
         &[sp_certificate()],
         Sha1Policy::Deny,
     ));
-    // The signature at a forged root, with the signed document inside.
+    // Move the signature to a forged root that contains the signed document.
     let start = text.find("<ds:Signature").unwrap();
     let end = text.find("<SPSSODescriptor").unwrap();
     let signature = &text[start..end];
@@ -229,7 +229,8 @@ fn rejects_signature_wrapping() {
             &format!("{inner}<samlp:NameIDPolicy"),
         )
     };
-    // The original inside the signature, beside it, and around it, with another id and with the same.
+    // Place the original inside, next to and around the signature. The forged root has either the
+    // same ID or a new one.
     let object = signature.replace(
         "</ds:Signature>",
         &format!("<ds:Object>{original}</ds:Object></ds:Signature>"),

@@ -23,8 +23,7 @@ pub fn decode(document: &[u8]) -> Result<Cow<'_, str>, XmlError> {
         ([0xFF, 0xFE, ..] | [b'<', 0, ..], _) => decode_strict(UTF_16LE, document),
         ([0xFE, 0xFF, ..] | [0, b'<', ..], _) => decode_strict(UTF_16BE, document),
         (_, None) => decode_strict(UTF_8, document),
-        // `encoding_rs` treats these labels as another encoding, as browsers do. The signer does
-        // not.
+        // `encoding_rs` treats these labels as windows-1252, as browsers do. The signer does not.
         (_, Some(name))
             if LATIN_1_LABELS
                 .iter()

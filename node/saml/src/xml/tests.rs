@@ -18,7 +18,7 @@ fn parse_str(text: &str) -> Result<Element, XmlError> {
 
 fn parse_error(text: &str) -> XmlError {
     match parse_str(text) {
-        Ok(element) => panic!("{text:?} was read as {element:?}"),
+        Ok(element) => panic!("expected an error, but {text:?} parsed as {element:?}"),
         Err(error) => error,
     }
 }

@@ -28,7 +28,7 @@ pub const DEFAULT_SCOPES: [&str; 3] = ["openid", "profile", "email"];
 /// Characters that are hard to confuse and never need escaping. There are 32, so that a random byte
 /// selects one without bias.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// 40 characters hold 200 bits.
+/// The length of a client secret. 40 characters provide 200 bits of entropy.
 const SECRET_LEN: usize = 40;
 /// The length of the random suffix that makes a client id unique.
 const ID_SUFFIX_LEN: usize = 6;
@@ -38,7 +38,7 @@ const MAX_ID_PREFIX_LEN: usize = 32;
 /// Why a redirect URI cannot be registered. Each message includes a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UriRegistrationError {
-    /// See [`redirect_uri::check_redirect_uri`].
+    /// See [`redirect_uri::validate`].
     #[error("{0}: {remedy}", remedy = remedy(*.0))]
     Invalid(#[from] RedirectUriError),
     /// An attacker who can choose part of the URI could obtain other users' authorization codes.

@@ -141,7 +141,7 @@ fn every_preset_renders_all_values() {
         assert_eq!(
             preset.redirect_uris(&uris[0]),
             uris[..1],
-            "as the application shows it"
+            "a complete redirect URI is returned unchanged"
         );
         let uris: Vec<&str> = uris.iter().map(String::as_str).collect();
         let mut client = describe_client(&register(preset.title, &uris, false)).unwrap();

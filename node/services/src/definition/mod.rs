@@ -94,7 +94,8 @@ pub struct RegisteredService {
     pub oidc: Option<Arc<OidcClientSettings>>,
     /// The unique id of the definition.
     pub id: i64,
-    /// The display name, at most 255 characters. Defaults to the description or the pattern.
+    /// The display name, at most 255 bytes if set in the definition. Defaults to the description or
+    /// the pattern.
     pub name: String,
     /// The pattern as written, for service URLs or for entity ids.
     pub service_id: String,
@@ -323,7 +324,7 @@ impl RegisteredService {
         if self.id < 0 {
             fields.error_at("id", "must be a number from 0 upwards");
         }
-        // An OIDC client may send the browser there after a logout.
+        // OIDC clients are exempt, because they also use `logoutUrl` for post-logout redirects.
         if self.logout_type == LogoutType::None
             && !self.logout_urls.is_empty()
             && self.oidc.is_none()
@@ -528,7 +529,8 @@ impl RegisteredService {
     /// Returns whether this definition matches a service URL.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] if matching exceeds its limits. The caller must then deny access.
+    /// Returns [`UndecidableMatchError`] if matching exceeds its limits. The caller must then deny
+    /// access.
     pub fn matches(&self, url: &str) -> Result<bool, UndecidableMatchError> {
         match &self.matcher {
             ServiceMatcher::Pattern(pattern) => pattern.matches(url),
@@ -606,7 +608,7 @@ impl RegisteredService {
     }
 }
 
-/// Limits a description that is used as the name.
+/// The length to which a description or pattern is truncated when it is used as the name.
 const MAX_FALLBACK_NAME_CHARS: usize = 100;
 
 /// Reads `name`. Returns `None` if it is empty, which Apereo CAS allows.

@@ -122,7 +122,8 @@ pub(super) fn placeholder_from_text(text: &str) -> Option<RegisteredService> {
     })
 }
 
-/// A definition with an unknown order is evaluated first, but does not block narrower ones.
+/// Marks a placeholder whose evaluation order is unknown. It is evaluated first, but does not block
+/// narrower ones.
 fn with_unknown_order(service: RegisteredService) -> RegisteredService {
     RegisteredService {
         status: DefinitionStatus::Skipped,

@@ -36,7 +36,7 @@ use castor_util::{files, text};
 pub const MAX_FILES: usize = 10_000;
 /// The maximum nesting of subfolders.
 pub const MAX_DEPTH: usize = 8;
-/// The last `evaluationOrder`. A file with this order is a default for a cluster without other
+/// The highest `evaluationOrder`. A file with this order is a default for a cluster without other
 /// definitions, so a stored definition with the same id overrides it.
 pub const FALLBACK_ORDER: i32 = i32::MAX;
 const MAX_IGNORED_LISTED: usize = 20;
@@ -479,7 +479,7 @@ fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
         let hidden = entry.file_name().to_string_lossy().starts_with('.');
         let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
         if hidden {
-            // Editors and version control keep their own files here.
+            // Skip hidden entries, which belong to editors and version control.
         } else if is_folder {
             collect(&path, depth + 1, listing);
         } else if path
@@ -502,7 +502,7 @@ fn collect(folder: &Path, depth: usize, listing: &mut FolderListing) {
 
 /// Reads at most `max + 1` bytes, so that the caller can detect an oversized file.
 fn read_bounded(path: &Path, max: usize) -> Result<Vec<u8>, DefinitionFileError> {
-    // Checked first, because opening a pipe would wait for a writer.
+    // Checked first, because opening a FIFO would block until it has a writer.
     if !std::fs::metadata(path)
         .map_err(DefinitionFileError::Unreadable)?
         .is_file()

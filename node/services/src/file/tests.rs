@@ -113,7 +113,11 @@ fn warning_is_logged_once() {
     assert!(warnings[0].to_string().contains("clientSecret"));
     assert_eq!(folder.unlogged_warnings(&warnings), [""; 0]);
     assert_eq!(folder.unlogged_warnings(&[]), [""; 0]);
-    assert_eq!(folder.unlogged_warnings(&warnings).len(), 1, "it was gone");
+    assert_eq!(
+        folder.unlogged_warnings(&warnings).len(),
+        1,
+        "a warning that reappears is logged again"
+    );
 }
 
 #[test]
@@ -378,7 +382,7 @@ fn invalid_definition_does_not_fall_through_to_catch_all() {
         assert_eq!(
             fixture.write_and_reload("secret-1.json", &text),
             with_history,
-            "read again: {text}"
+            "second reload: {text}"
         );
         std::fs::remove_file(fixture.dir.path().join("secret-1.json")).unwrap();
         fixture.folder.reload().unwrap();
@@ -435,7 +439,10 @@ fn stored_definition_overrides_only_fallback_file() {
         }]);
         assert_eq!(folder.reload(), Ok(1));
         let found = folder.registry().find(&format!("https://{winner}.edu/"));
-        assert!(found.is_some(), "{order}: not the {winner}");
+        assert!(
+            found.is_some(),
+            "{order}: expected the {winner} definition to apply"
+        );
         folder.set_stored(Vec::new());
         folder.reload().unwrap();
         assert!(folder.registry().find("https://file.edu/").is_some());
@@ -491,7 +498,7 @@ impl BackupFixture {
         assert_eq!(
             missing.unwrap(),
             self.folder.missing(),
-            "commands know it, too"
+            "commands report the same missing definitions"
         );
         assert_eq!(loaded.services.len(), active_ids(&folder).len());
         active_ids(&folder)
@@ -519,12 +526,12 @@ async fn mass_removal_needs_confirmation() {
     assert_eq!(
         fixture.remove(1..=1),
         id_ranges(&[2..=12]),
-        "one counts at once"
+        "a single removal applies immediately"
     );
     assert_eq!(
         fixture.remove(2..=7),
         id_ranges(&[2..=12]),
-        "half of them do not"
+        "a bulk removal is deferred"
     );
     let missing = fixture.folder.missing();
     assert_eq!((missing.files.len(), missing.total), (6, 11));
@@ -532,7 +539,7 @@ async fn mass_removal_needs_confirmation() {
     assert_eq!(
         fixture.remove(8..=8),
         id_ranges(&[2..=7, 9..=12]),
-        "one more does"
+        "a further single removal still applies"
     );
     assert_eq!(fixture.after_restart(), id_ranges(&[2..=7, 9..=12]));
     fixture.folder.forget_missing().unwrap();
@@ -556,7 +563,11 @@ async fn applied_deletion_is_not_reverted() {
         let active = fixture.remove(number..=number);
         // From the sixth removal within the window, definitions are treated as missing.
         assert_eq!(active, id_ranges(&[(number + 1).min(6)..=15]), "{number}");
-        assert_eq!(fixture.after_restart(), active, "after a restart, too");
+        assert_eq!(
+            fixture.after_restart(),
+            active,
+            "a restart must not change the active services"
+        );
         tokio::time::advance(step).await;
     }
     assert_eq!(fixture.folder.missing().files.len(), 10);
@@ -578,7 +589,7 @@ async fn applied_deletion_is_not_reverted() {
         assert_eq!(
             active,
             id_ranges(&[number + 1..=4]),
-            "somebody deletes them"
+            "deletions in separate windows all apply"
         );
     }
 }
@@ -642,7 +653,7 @@ fn missing_definitions_survive_restart() {
     names.into_iter().for_each(remove);
     let (active, folder) = start();
     assert_eq!((active, folder.missing().files.len()), (3, 3));
-    assert_eq!(start().0, 3, "after two restarts, too");
+    assert_eq!(start().0, 3, "missing definitions survive a second restart");
 
     // Delete one file while the node is stopped.
     populate();
@@ -656,7 +667,7 @@ fn missing_definitions_survive_restart() {
         .for_each(|name| remove(name));
     assert_eq!(folder.reload(), Ok(2));
     assert_eq!(folder.forget_missing(), Ok(0));
-    assert_eq!(start().0, 0, "an operator has confirmed it");
+    assert_eq!(start().0, 0, "a confirmed removal survives a restart");
 }
 
 #[test]
@@ -672,7 +683,11 @@ fn deleting_last_definition_differs_from_lost_mount() {
     std::fs::rename(&path, dir.path().join("away")).unwrap();
     std::fs::create_dir(&path).unwrap();
     assert_eq!(folder.reload(), Ok(1));
-    assert_eq!(folder.reload(), Ok(1), "nobody has deleted it meanwhile");
+    assert_eq!(
+        folder.reload(),
+        Ok(1),
+        "the missing definition survives another reload"
+    );
     std::fs::remove_dir(&path).unwrap();
     populate();
     assert_eq!(folder.reload(), Ok(1));
@@ -696,7 +711,11 @@ fn definition_moved_to_cluster_is_not_missing() {
     assert_eq!(folder.reload(), Ok(8));
     assert_eq!(folder.missing().files.len(), 0);
     folder.set_stored(Vec::new());
-    assert_eq!(folder.reload(), Ok(0), "they were deleted in the cluster");
+    assert_eq!(
+        folder.reload(),
+        Ok(0),
+        "deleting stored definitions applies immediately"
+    );
 }
 
 #[test]
@@ -728,5 +747,5 @@ fn missing_definitions_survive_failed_backup() {
     std::fs::remove_file(&list).unwrap();
     std::fs::create_dir(&list).unwrap();
     let (_, missing) = load_with_backup(&fixture.path(), &state, Vec::new()).unwrap();
-    assert!(missing.is_err(), "it cannot be read: {missing:?}");
+    assert!(missing.is_err(), "expected a read error: {missing:?}");
 }

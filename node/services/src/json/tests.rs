@@ -13,7 +13,7 @@ fn keys(text: &str) -> Vec<(String, u32)> {
 #[test]
 fn tracks_lines_across_comments() {
     let text = "// note\n{\n  # hash\n  \"a\": 1, /* two\nlines */ b: 'it''s'\n}";
-    assert!(parse(text).is_err(), "two strings side by side");
+    assert!(parse(text).is_err(), "adjacent strings are a syntax error");
     let text = "// note\n{\n  # hash\n  \"a\": 1, /* two\nlines */ b: 'x',\n}\n";
     assert_eq!(keys(text), [("a".to_owned(), 4), ("b".to_owned(), 5)]);
 }
@@ -43,7 +43,7 @@ fn errors_name_the_line() {
 #[test]
 fn last_duplicate_key_wins() {
     let JsonValue::Object(members) = parse("{\"a\": 1, \"b\": 2,\n\"a\": 3}").unwrap().value else {
-        panic!("no object");
+        panic!("expected an object");
     };
     let actual: Vec<_> = members
         .iter()

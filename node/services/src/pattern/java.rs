@@ -77,7 +77,7 @@ enum ClassItem {
     Char,
     /// The dash of a range.
     Dash,
-    /// A range or another class: a dash after it is a character.
+    /// A range or another class: a dash after it is literal.
     Set,
 }
 
@@ -129,7 +129,7 @@ impl Translator<'_> {
             return Ok(false);
         };
         if c == '\\' {
-            // An empty quotation matches nothing and is left out.
+            // An empty quotation emits nothing, so the repeat state stays unchanged.
             if !self.rest.starts_with("Q\\E") {
                 self.repeat = RepeatState::Repeatable;
             }
@@ -492,7 +492,7 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.len() <= 4 && text.bytes().all(|b| b.is_ascii_digit())
 }
 
-/// Java's POSIX classes are ASCII only.
+/// Translates the name of a Java POSIX class. These classes are ASCII-only.
 fn posix_class(name: &str) -> Option<&'static str> {
     Some(match name {
         "Alpha" => "alpha",

@@ -103,7 +103,8 @@ impl Pattern {
     /// Translates and compiles a Java pattern.
     ///
     /// # Errors
-    /// Names the construct that cannot be translated, or gives the compiler's message.
+    /// Fails if the pattern is too long, does not compile, or uses an unsupported construct, which
+    /// the message names.
     pub fn compile(source: &str, mode: MatchMode, ignore_case: bool) -> Result<Self, PatternError> {
         Self::build(source, mode, ignore_case, DotAllFlag::Honored)
     }
@@ -173,8 +174,7 @@ impl Pattern {
     /// Returns whether `text` matches.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
-    /// Java's.
+    /// Fails if the step limit is reached, or case folding would differ from Java's.
     pub fn matches(&self, text: &str) -> Result<bool, UndecidableMatchError> {
         self.check_case_folding(text)?;
         match &self.engine {
@@ -194,8 +194,7 @@ impl Pattern {
     /// did not participate is `None`.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
-    /// Java's.
+    /// Fails if the step limit is reached, or case folding would differ from Java's.
     pub fn groups(&self, text: &str) -> Result<Option<Vec<Option<String>>>, UndecidableMatchError> {
         self.check_case_folding(text)?;
         Ok(match &self.engine {
@@ -227,8 +226,7 @@ impl Pattern {
     /// Removes all matches from `text`.
     ///
     /// # Errors
-    /// [`UndecidableMatchError`] if the step limit is reached, or case folding would differ from
-    /// Java's.
+    /// Fails if the step limit is reached, or case folding would differ from Java's.
     pub fn remove_from(&self, text: &str) -> Result<String, UndecidableMatchError> {
         self.check_case_folding(text)?;
         match &self.engine {

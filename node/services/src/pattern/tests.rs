@@ -224,7 +224,7 @@ fn dollar_matches_before_final_line_break() {
     assert_eq!(
         compile_full("^a$").matches("a\n"),
         Ok(false),
-        "the whole text"
+        "a full match must consume the final line break"
     );
 }
 
@@ -307,7 +307,7 @@ proptest! {
         if let (Ok(full), Ok(part)) = (full, part) {
             for text in ["", "a", "abc", "a-1", "https://a.example.edu/aaaa"] {
                 if let (Ok(true), Ok(found)) = (full.matches(text), part.matches(text)) {
-                    prop_assert!(found, "{:?} covers {:?} and is not found in it", pattern, text);
+                    prop_assert!(found, "{:?} matches {:?} in full mode but not in partial mode", pattern, text);
                 }
             }
         }

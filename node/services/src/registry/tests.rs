@@ -207,7 +207,11 @@ fn lookup_is_restricted_to_protocol() {
     let found = |entity: &str| registry.service_provider(entity, &[]).map(|s| s.id);
     assert_eq!(found("https://wiki.edu/sp"), Ok(3));
     assert_eq!(found("HTTPS://wiki.edu/SP"), Ok(3));
-    assert_eq!(found("https://app.edu/sp"), Ok(4), "a name, not an address");
+    assert_eq!(
+        found("https://app.edu/sp"),
+        Ok(4),
+        "CAS definitions do not match entity ids"
+    );
     assert_eq!(found("urn:sp"), Err(ServiceLookupError::NotRegistered));
     assert_eq!(registry.find("https://wiki.edu/x").unwrap().id, 1);
 
@@ -222,7 +226,7 @@ fn lookup_is_restricted_to_protocol() {
             skipped: 3,
             wider: 5
         },
-        "a wider definition does not get the URLs of a service provider"
+        "an SP's URLs must not fall through to a broader CAS definition"
     );
 }
 
@@ -238,7 +242,11 @@ fn sp_does_not_fall_through_to_broader_definition() {
     };
     assert_eq!(found(narrow(no_extra.clone())), Ok((1, true)));
     let invalid = narrow(serde_json::json!({"skipValidatingAuthnRequest": true}));
-    assert_eq!(found(invalid), Ok((1, false)), "refused, but in its place");
+    assert_eq!(
+        found(invalid),
+        Ok((1, false)),
+        "the invalid definition still matches"
+    );
     let unordered = narrow(serde_json::json!({"evaluationOrder": "soon"}));
     assert_eq!(
         found(unordered),

@@ -1,8 +1,8 @@
 //! Computes attributes that federations expect but few directories have: identifiers, scoped values
 //! and assurance.
 //!
-//! The user's own values take precedence. The formulas match those of the Shibboleth IdP, so that
-//! identifiers survive a migration.
+//! An attribute that the user already has takes precedence over the computed one. The formulas
+//! match those of the Shibboleth IdP, so that identifiers survive a migration.
 
 use aws_lc_rs::digest;
 use base64::Engine as _;
@@ -17,7 +17,7 @@ use castor_user::attributes::{self, Attributes};
 use castor_user::{AttributeOrigin, User};
 
 const AFFILIATION: &str = "eduPersonAffiliation";
-/// The values that eduPerson allows. Services drop others.
+/// The values that eduPerson allows. SPs discard any other value.
 const AFFILIATIONS: [&str; 8] = [
     "faculty",
     "student",

@@ -337,8 +337,8 @@ impl FederationPolicy {
         best_verdict([by_category, by_registrar])
     }
 
-    /// *Security*: requests are matched by `Name` only, because the registrar does not review
-    /// `FriendlyName`.
+    /// Returns a verdict for each requested attribute. *Security*: requests are matched by `Name`
+    /// only, because the registrar does not review `FriendlyName`.
     fn evaluate_requests<'a>(
         &self,
         provider: &RequestingSp<'a>,
@@ -397,7 +397,7 @@ impl FederationPolicy {
         Some((name, verdict))
     }
 
-    /// Returns the enabled categories of whose bundle nothing is withheld.
+    /// Returns the enabled categories whose bundles contain no withheld attribute.
     pub(super) fn supported_categories(&self) -> impl Iterator<Item = EntityCategory> {
         let is_withheld = |name: &&str| {
             self.withheld

@@ -342,7 +342,7 @@ fn claims_in_unsigned_metadata_are_ignored() {
 fn sp_receives_required_and_requestable_attributes() {
     let requested = "urn:oid:2.5.4.4 urn:mace:dir:attribute-def:givenName displayName? urn:oid:2.16.840.1.113730.3.1.3 cn urn:x";
     let sp = default_sp("code-of-conduct", requested);
-    assert_eq!(sp.names(), "givenName sn", "FriendlyName says nothing");
+    assert_eq!(sp.names(), "givenName sn", "FriendlyName is ignored");
     for (name, rule) in [
         ("sn", ReleaseRule::Required),
         ("displayName", ReleaseRule::NotRequired),
@@ -532,7 +532,7 @@ fn configured_values_are_added_by_condition() {
     let mut sp = always_releasing(&["eduPersonAssurance"])
         .with_attribute("eduPersonAssurance", "")
         .with_attribute("memberOf", "CN=Checked");
-    assert_eq!(sp.names(), "", "nothing is promised by itself");
+    assert_eq!(sp.names(), "", "nothing is released by default");
     for (level, group) in [
         ("low", None),
         ("medium", Some("cn=checked")),

@@ -35,7 +35,7 @@ impl ValueFilter {
     pub(super) fn apply(&self, input: &Attributes) -> Attributes {
         let mut kept = Attributes::new();
         match self {
-            // A pattern that cannot be decided releases nothing.
+            // A value is dropped if its match is undecidable.
             Self::Pattern(pattern) => {
                 for (name, values) in input {
                     let matching = values.iter().filter(|v| pattern.matches(v) == Ok(true));

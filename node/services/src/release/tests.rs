@@ -277,7 +277,7 @@ fn pseudonyms_match_shibboleth() {
     );
     assert!(
         parse_with(&generator("\"attribute\": \"uid\"")).0.is_none(),
-        "no salt"
+        "the salt is required"
     );
     assert!(!format!("{:?}", service.username).contains("thisisasalt"));
     assert!(!service.document.to_string().contains("thisisasalt"));
@@ -348,7 +348,7 @@ fn encryption_requires_public_key() {
     assert_eq!(
         service.release(&test_user(), URL),
         None,
-        "without the key nothing is told"
+        "nothing is released without the key"
     );
     let private_key = PrivateDecryptingKey::generate(KeySize::Rsa2048).unwrap();
     let der = private_key.public_key().as_der().unwrap();

@@ -90,8 +90,8 @@ impl MfaManager {
         }
     }
 
-    /// Returns whether this node should warn the user about invalid codes. True at most once an
-    /// hour in the whole cluster.
+    /// Returns whether this node should warn the user about invalid codes. It returns true at most
+    /// once an hour in the whole cluster.
     pub(super) async fn claim_failure_warning(&self, user: &UserName) -> bool {
         let now = self.tickets.date_now();
         let is_due = |attempts: &FailedAttempts| {

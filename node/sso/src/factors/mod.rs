@@ -14,7 +14,7 @@
 //! | [`passkeys`] | passwordless login |
 //! | [`mod@lockout`] | the count of invalid codes |
 //! | [`operators`] | listing, reset and import |
-//! | [`bypass_code`] | bypass codes for one day |
+//! | [`bypass_code`] | temporary bypass codes |
 //! | [`tokens`] | the inventory of hardware tokens |
 //! | [`upstream_roles`] | operators whose factors the help desk may not change |
 //! | [`quorum_override`] | codes and passkeys while the MFA quorum is lost |
@@ -206,8 +206,8 @@ impl MfaManager {
         Ok(record.unwrap_or_else(|| MfaRecord::new(user)))
     }
 
-    /// Returns whether the user needs more than a password to change their factors. True if the
-    /// record is unreadable.
+    /// Returns whether the user needs more than a password to change their factors. Returns true if
+    /// the record is unreadable.
     pub fn is_protected(&self, user: &UserName) -> bool {
         self.load_record(user)
             .map_or(true, |record| record.is_protected())

@@ -35,8 +35,9 @@ impl MfaManager {
             || resolve_name_conflict(chain, &record, user, "").await == RecordOwnership::Own
     }
 
-    /// Records that a user with exactly the record's name has used one of its factors. Imported records and those of releases
-    /// before 0.3 do not show whether a source has returned their name.
+    /// Records that a user with exactly the record's name has used one of its factors. This is
+    /// needed for records that were imported or written before release 0.3, whose spelling of the
+    /// name may not come from an authentication source.
     pub(crate) async fn confirm_name(&self, user: &UserName) -> Result<(), DocumentChangeError> {
         let confirm = |record: &mut MfaRecord| {
             record.user == *user

@@ -38,7 +38,7 @@ const RENUMBERING_SAMPLE_SIZE: usize = 12;
 /// changed.
 const MIN_CHANGED_IDS: usize = 2;
 const RENUMBERING_CACHE_TTL: Duration = Duration::from_secs(60);
-/// Per node.
+/// Limits the background tasks on one node that bind records to account ids.
 pub(super) const MAX_CONCURRENT_BINDINGS: usize = 4;
 /// Limits the retries when a record changes during a move.
 const MAX_MOVE_ATTEMPTS: usize = 3;

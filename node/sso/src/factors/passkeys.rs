@@ -36,7 +36,7 @@ struct UserHandleIndex {
 }
 
 impl UserHandleIndex {
-    /// Decrypts records, so call it on a blocking thread.
+    /// Indexes the records that have changed. This decrypts them, so call it on a blocking thread.
     fn refresh(&mut self, documents: &Documents) {
         let stored = documents.versions().read();
         let digest = stored.digest();

@@ -19,9 +19,10 @@ use castor_user::UserName;
 /// The audit text for a login that was accepted without the quorum.
 pub(crate) const AUDIT_NOTE: &str = "accepted without a majority of factors.voters";
 
-/// Per user and node. The count is reset by a valid code, or when the quorum returns.
+/// The number of attempts that each node allows a user. The count is reset by a valid code, or when
+/// the quorum returns.
 const MAX_ATTEMPTS: u8 = 10;
-/// Further users have to wait for the quorum.
+/// Users beyond this limit are refused until the quorum returns.
 const MAX_TRACKED_USERS: usize = 100_000;
 
 /// The state of the override on this node. Cheap to clone.
@@ -83,8 +84,8 @@ impl QuorumOverride {
         self.tickets.accepts_without_quorum() || !self.time_left().is_zero()
     }
 
-    /// Returns the nodes that decide claims: the voters, or the reachable members if the quorum is
-    /// lost and the override is enabled.
+    /// Returns the nodes that decide whether a code or challenge was already used: the voters, or
+    /// the reachable members if the quorum is lost and the override is enabled.
     pub(crate) fn deciders(&self) -> AcceptorSet {
         match self.tickets.available_deciders() {
             AcceptorSet::Voters => {
@@ -97,7 +98,7 @@ impl QuorumOverride {
     }
 
     /// Returns the nodes that decide on a challenge that was issued for the voters. If it predates
-    /// this process, a previous incarnation may have accepted it, which only the voters know.
+    /// this process, this node may have accepted it before the restart, which only the voters know.
     pub(crate) fn deciders_for_challenge(&self, issued_at: WallMs) -> AcceptorSet {
         if issued_at >= self.started_at {
             self.deciders()
@@ -117,7 +118,7 @@ impl QuorumOverride {
     }
 
     /// Counts an attempt before verification, so that parallel requests cannot exceed the limit.
-    /// Returns false if it is reached.
+    /// Returns false if no attempts are left.
     pub(super) fn try_count_attempt(&self, user: &UserName) -> bool {
         let (DocumentId { key, .. }, mut attempts) = (record_id(user), lock(&self.attempts));
         if attempts.len() >= MAX_TRACKED_USERS && !attempts.contains_key(&key) {

@@ -11,9 +11,9 @@ use super::kinds::{self, code::TotpAuthenticator, key::SecurityKey};
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
-/// Applies to the names of authenticators.
+/// The maximum length of an authenticator's name.
 const MAX_NAME_CHARS: usize = 60;
-/// Per user. The oldest browser is dropped first.
+/// The number of trusted browsers kept per user. The oldest is dropped first.
 pub const MAX_TRUSTED_BROWSERS: usize = 10;
 /// The value of [`MfaRecord::lockout`] at which codes are disabled.
 pub const LOCKOUT_MARKER: u32 = 20;
@@ -35,7 +35,8 @@ pub struct MfaRecord {
     /// user of the name. Empty if unknown, or if an older release wrote the record last.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// Whether the user enrolled or used a factor under exactly this name. Otherwise an operator may have typed it. Release 0.2 drops it.
+    /// Whether the user enrolled or used a factor under exactly this name. Otherwise an operator
+    /// may have typed the name. Release 0.2 drops this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self_enrolled: bool,
     /// The user name for which the recovery and enrollment codes were hashed. `None` means the
@@ -58,8 +59,8 @@ pub struct MfaRecord {
     /// Trusted browsers, which skip MFA until they expire.
     #[serde(default)]
     pub browsers: Vec<TrustedBrowser>,
-    /// [`LOCKOUT_MARKER`] if codes are disabled. The first release with MFA counts series of five
-    /// invalid codes here.
+    /// [`LOCKOUT_MARKER`] if codes are disabled. The first release with MFA increments this field
+    /// after every five invalid codes.
     #[serde(rename = "wrong_runs", default)]
     pub lockout: u32,
     /// Set by a reset. The user needs this code to enroll the next factor.
@@ -226,8 +227,8 @@ impl MfaRecord {
         }
     }
 
-    /// Returns whether the session may change the record without MFA: there is no factor, or this
-    /// session enrolled the first.
+    /// Returns whether the session may change the record without MFA, either because there is no
+    /// factor or because this session enrolled the first one.
     pub fn is_editable_without_mfa(&self, session: &TicketKey) -> bool {
         !self.is_protected()
             || (self.enrollment_code.is_none() && self.enrollment_session == session_hex(session))

@@ -66,8 +66,9 @@ impl MfaManager {
     /// `None` is deleted.
     ///
     /// # Errors
-    /// After [`DocumentChangeError::NotReady`] the update may still take effect, so it must be safe
-    /// to repeat.
+    /// Fails if the write is rejected or no quorum responds. After
+    /// [`DocumentChangeError::NotReady`] the update may still take effect, so it must be safe to
+    /// repeat.
     pub(super) async fn update_document<D: Serialize + DeserializeOwned, T, E>(
         &self,
         id: DocumentId,
@@ -84,7 +85,8 @@ impl MfaManager {
         Ok(result?.map(|(value, _)| value))
     }
 
-    /// Also returns whether the document changed.
+    /// Applies the update, retrying after conflicts. Returns the value from `apply` and whether the
+    /// document changed.
     async fn update_with_retries<D: Serialize + DeserializeOwned, T, E>(
         &self,
         id: DocumentId,

@@ -1,7 +1,7 @@
 //! The inventory of hardware TOTP tokens, which operators import from the vendor and assign to
 //! users.
 //!
-//! Each token has its own sealed document. The holder's record has only an [`TotpAuthenticator`]
+//! Each token has its own sealed document. The holder's record has only a [`TotpAuthenticator`]
 //! that refers to it. A node of an older release without token support therefore displays and
 //! preserves the entry, accepts none of its codes, and still requires a second factor.
 //!
@@ -132,11 +132,11 @@ fn digest(text: &str) -> String {
 }
 
 impl MfaManager {
-    /// Checks that all nodes support hardware tokens and bypass codes. Older nodes would reject
-    /// their users.
+    /// Checks that all nodes support hardware tokens and bypass codes. An older node would reject
+    /// users who log in with one.
     ///
     /// # Errors
-    /// Fails with a message that asks for an upgrade.
+    /// Fails if any node runs an older release.
     pub(super) fn require_token_support(&self) -> Result<(), DocumentChangeError> {
         if self.tickets.all_support_format(HARDWARE_TOKENS_FEATURE) {
             Ok(())

@@ -14,7 +14,7 @@ use castor_user::UserName;
 /// For each IdP, the attributes and values of the last login that make the user an operator.
 pub type UpstreamRoles = BTreeMap<String, Vec<(String, String)>>;
 
-/// Older releases read this document as a record without factors.
+/// The stored roles of one user. Older releases read this document as a record without factors.
 #[derive(Serialize, Deserialize)]
 struct UpstreamRolesDocument {
     #[serde(rename = "person")]

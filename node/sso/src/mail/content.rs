@@ -81,8 +81,8 @@ pub(super) struct MailContent {
     body: String,
 }
 
-/// Returns the user's languages in order of preference. The browser's come last, because it may be
-/// an attacker's.
+/// Returns the user's languages in order of preference. The browser's languages come last, because
+/// the browser may belong to an attacker.
 pub(super) fn languages(
     config: &config::MailConfig,
     notification: &MfaNotification,

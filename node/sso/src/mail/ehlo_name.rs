@@ -10,7 +10,7 @@ use lettre::transport::smtp::extension::ClientId;
 
 use castor_config::{Config, HostName};
 
-/// Applies to each DNS lookup, which delays every message.
+/// The timeout of one DNS lookup. It is short, because the lookups are repeated for every message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same limit as in the system resolver.
 const MAX_SEARCH_DOMAINS: usize = 6;

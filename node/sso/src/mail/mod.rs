@@ -105,7 +105,7 @@ pub struct MailerDependencies {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SendMailError {
-    /// Meant for the audit log, because it may contain the email address.
+    /// May contain the email address, so it belongs in the audit log rather than the server log.
     message: String,
     kind: SendFailureKind,
 }

@@ -18,10 +18,7 @@ use castor_user::{Account, AccountId, User};
 use castor_web::pages::AccountProblem;
 
 /// The result of verifying a user name and password.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "it is returned once, and never stored"
-)]
+#[expect(clippy::large_enum_variant, reason = "only returned, never stored")]
 pub(crate) enum CredentialResult {
     /// The credentials are valid.
     Accepted {
@@ -140,7 +137,8 @@ async fn authenticate(
             rejection,
             can_change,
         } => {
-            // The lock can be reported before the password is checked, so it counts as a failure.
+            // A locked account can be reported before the password is checked, so it counts as a
+            // failure.
             if rejection == AuthnRejection::Locked {
                 attempt.record_failure().await;
             } else {
@@ -234,7 +232,8 @@ async fn record_refusal(
         context.sso.throttle.remember_name(username);
     }
     let audit_name = context.sso.throttle.loggable_name(username).await;
-    // *Security*: done for every name, so that timing does not reveal which users exist.
+    // *Security*: this lookup runs for every name, so that timing does not reveal which users
+    // exist.
     let is_missing = context.sso.authn.is_bulk_removed(username);
     let reason = match rejection {
         AuthnRejection::UnknownUser if is_missing => RefusalReason::MissingFromUsersFile,

@@ -32,7 +32,7 @@ const MAX_NOTES: u64 = 10_000;
 pub(super) enum ExternalDependency {
     /// The login hook.
     Hook,
-    /// The login hook with `hook.optional`, whose failure stops no login.
+    /// The login hook with `hook.optional`, whose failure does not block a login.
     OptionalHook,
     /// A source that checks a password.
     Password,
@@ -46,7 +46,7 @@ pub(super) enum ExternalDependency {
 enum RequestNote {
     Failed(ExternalDependency),
     Deferred,
-    /// The proxy has returned after a failure that is already in the audit log.
+    /// The proxy has retried on this node after a failure that is already in the audit log.
     Repeated,
 }
 
@@ -126,7 +126,7 @@ impl RequestNotes<'_> {
 #[derive(Debug)]
 pub struct HandBack {
     counter: IntCounter,
-    /// By request id.
+    /// What happened to recent requests, keyed by request id.
     notes: Cache<(String, RequestNote), ()>,
 }
 
@@ -134,7 +134,7 @@ impl HandBack {
     /// Registers the counter.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = IntCounter::new(
             "castor_http_handed_back_total",

@@ -17,7 +17,7 @@ pub struct InFlightRequests {
     overflows: IntCounter,
 }
 
-/// Released on drop.
+/// Lets one request outlive its connection. The permit is released on drop.
 #[derive(Debug)]
 pub(super) struct InFlightPermit {
     _permit: OwnedSemaphorePermit,
@@ -28,7 +28,7 @@ impl InFlightRequests {
     /// Creates the permits, and registers their metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let active = IntGauge::new(
             "castor_http_requests_under_way",

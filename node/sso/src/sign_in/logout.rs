@@ -153,8 +153,8 @@ pub async fn end_session(
     Ok(outcome)
 }
 
-/// Two tabs may have replaced one session at once. The browser has lost the cookie of one successor, which would keep
-/// tokens alive after the logout.
+/// Ends the other sessions of a family. If two tabs replace a session at once, the browser keeps
+/// only one of the new cookies, and the other session would keep tokens alive after the logout.
 async fn end_sibling_sessions(context: &RequestContext<'_>, family: String) {
     for id in context.sso.tickets.sessions_with_aliases(&[family]) {
         if let SessionLookup::Live(sibling) | SessionLookup::Idle(sibling) =

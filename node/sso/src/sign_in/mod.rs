@@ -76,7 +76,7 @@ pub const POSTED_LOGOUT_FEATURE: &str = "posted-logout";
 /// a start or a suspension.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Further logins get status 503 immediately.
+/// How many logins may wait for the node to become ready. Any more get status 503 immediately.
 const MAX_READINESS_WAITERS: usize = 256;
 
 /// The state that all public endpoints share.

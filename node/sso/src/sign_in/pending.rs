@@ -1,8 +1,9 @@
 //! Stores the state of pending logins, with a limit for each user.
 //!
-//! A state is normally a transient ticket, which survives its node but cannot be removed before it expires. Above the user's
-//! limit, it stays in this node's memory, where it displaces that user's oldest one. So the newest login always works. Any node
-//! can take either kind, once.
+//! A state is normally a transient ticket, which survives its node but cannot be removed before it
+//! expires. Above the user's limit, it stays in this node's memory, where it displaces that user's
+//! oldest one. The newest login therefore always works. Any node can consume either kind of state,
+//! but only once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,13 +23,13 @@ use castor_cluster::tickets::{MARKER_LIFETIME_MS, Marker, RetryMode, TicketError
 use castor_util::boxed;
 use castor_util::clock::Rng;
 
-/// Applies separately to replicated and to local states.
+/// Replicated and local states are counted separately against this limit.
 const MAX_STATES_PER_USER: usize = 32;
-/// Applies separately to replicated and to local states.
+/// Replicated and local states are counted separately against this limit.
 const MAX_BYTES_PER_USER: usize = 128 << 10;
 const MAX_TRACKED_USERS: u64 = 100_000;
 const MAX_LOCAL_BYTES: u64 = 32 << 20;
-/// No page stays valid for longer.
+/// The longest lifetime of any pending login.
 const MAX_LIFETIME: Duration = Duration::from_secs(20 * 60);
 const LOCAL_PREFIX: &str = "TST-local-";
 /// The topic of the peer query for another node's local state.
@@ -229,7 +230,7 @@ pub(super) async fn store_pending(
             )
             .await
         {
-            // Otherwise a user with many attributes could never log in.
+            // Fall back to local storage, or a user with many attributes could never log in.
             Err(TicketError::TooLarge) => {}
             result => return Ok(result?.as_str().to_owned()),
         }

@@ -47,7 +47,7 @@ pub struct PathRewritten;
 /// The client of a request. [`request_middleware`] adds it to every request.
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
-    /// The client, without the proxies in between.
+    /// The originating client behind any trusted proxies.
     pub client: RemoteClient,
     /// The request id, from a trusted proxy or random. The claim id is derived from it.
     pub request_id: String,
@@ -146,7 +146,7 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
     let mut client = ClientInfo::new(sso, &request, started);
     let matched = request.extensions().get::<MatchedPath>().cloned();
     let endpoint = matched.as_ref().map_or("other", MatchedPath::as_str);
-    // The highest level, so that log lines of every level have the request id.
+    // Use the error level, so that log lines of every level include the request id.
     let span = tracing::error_span!(
         "request",
         request_id = client.request_id.as_str(),
@@ -173,7 +173,8 @@ pub async fn request_middleware<F: Future<Output = Response> + Send + 'static>(
         let mut is_serving = sso.is_serving() || is_served_when_unready(sso, method, endpoint);
         if !is_serving && is_form_post(sso, method, endpoint) {
             is_serving = sso.wait_until_ready().await;
-            // A node that starts has only now agreed on ticket time with its peers.
+            // Read the time again, because a starting node has only just agreed on ticket time with
+            // its peers.
             client.arrived_at = sso.tickets.now();
         }
         let mut response = if is_serving {

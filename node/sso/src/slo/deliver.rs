@@ -20,11 +20,11 @@ use castor_audit::{AuditAction, AuditEvent, mask_tickets};
 use castor_outbound::{CallError, CallPurpose, CallTarget, OutboundRequest, PostBody};
 use castor_util::clock;
 
-/// Each further delay is five times as long.
+/// The delay before the first retry. Each later delay is five times the previous one.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Nodes that the end of a session did not reach in time may know of more visited services. This
-/// node checks for them after each of these delays.
+/// Nodes that did not acknowledge a logout in time may know of more visited services. This node
+/// checks for them after each of these delays.
 const RECHECK_DELAYS: [Duration; 3] = [
     Duration::from_secs(5),
     Duration::from_secs(60),

@@ -12,10 +12,10 @@ use miniz_oxide::deflate::compress_to_vec_zlib;
 
 use castor_web::form;
 
-/// Applies to the encoded body, including the name of the parameter.
+/// The maximum size of the encoded body, including the name of the parameter.
 pub(super) const MAX_BODY_BYTES: usize = 1023;
 
-/// Applies to the encoded user name.
+/// The maximum size of the encoded user name.
 const MAX_USER_BYTES: usize = 100;
 
 /// The default of zlib, a compromise between time and size.

@@ -15,7 +15,7 @@ impl SloMetrics {
     /// Registers the metrics.
     ///
     /// # Errors
-    /// A metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let sessions = IntCounterVec::new(
             Opts::new(

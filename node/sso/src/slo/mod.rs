@@ -3,7 +3,7 @@
 //! The request that ends a session starts the logout requests, but does not wait for them. The
 //! logout owner notifies each service once and records that it has done so. If that node fails
 //! first, or if the session expired, replication assigns the remaining services to another node
-//! (rule 15b).
+//! (rule 15b in `docs/internals/replication.md`).
 //!
 //! | module | subject |
 //! |---|---|
@@ -51,7 +51,7 @@ const MAX_PENDING_SESSIONS: u32 = 4096;
 const MAX_ACTIVE_SESSIONS: usize = 512;
 
 /// Limits the sessions that are checked again because their end did not reach all nodes in time.
-/// Further ones are not checked.
+/// Sessions beyond the limit are not rechecked.
 const MAX_RECHECKS: usize = 4096;
 
 /// How long a logout may take to determine which URLs this node is allowed to call.
@@ -102,7 +102,8 @@ pub struct SessionEnd {
     pub principal: Option<User>,
     /// The visited services.
     pub visited: VisitedServices,
-    /// Whether the end has not reached all nodes. The others may know of more visited services.
+    /// Whether some nodes have not acknowledged the end of the session. They may know of more
+    /// visited services.
     pub partial: bool,
     /// Why the session ended.
     pub reason: SessionEndReason,
@@ -267,7 +268,7 @@ pub struct SloDependencies {
     pub outbound: OutboundClient,
     /// The audit log.
     pub audit: Audit,
-    /// Counters.
+    /// The metrics of single logout.
     pub metrics: SloMetrics,
     /// The builders for protocols other than CAS.
     pub builders: Vec<Arc<dyn LogoutMessageBuilder>>,
@@ -358,7 +359,7 @@ impl SingleLogout {
         let slo = Self {
             shared: Arc::new(SloShared {
                 deps,
-                // One more, which the task below holds while it waits for the next session.
+                // The task below holds one extra permit while it waits for the next session.
                 pending: Arc::new(Semaphore::new(MAX_PENDING_SESSIONS as usize + 1)),
                 active: Semaphore::new(MAX_ACTIVE_SESSIONS),
                 rechecks: Semaphore::new(MAX_RECHECKS),
@@ -424,7 +425,8 @@ impl SingleLogout {
         }
     }
 
-    /// Returns `None` if there is no service to notify, or if too many sessions are pending.
+    /// Reserves a place in the queue. Returns `None` if there is no service to notify, or if too
+    /// many sessions are pending.
     fn try_reserve(&self, end: &SessionEnd) -> Option<OwnedSemaphorePermit> {
         let shared = &self.shared;
         if !shared.needs_notification(end) {
@@ -458,7 +460,8 @@ impl SingleLogout {
     /// Sends the logout requests of expired sessions and those that failed nodes left behind.
     async fn process_assigned_logouts(self) {
         loop {
-            // At the limit, further sessions wait in the queue of replication, which is bounded as well.
+            // At the limit, further sessions wait in the replication driver's queue, which is
+            // bounded as well.
             let Ok(permit) = Arc::clone(&self.shared.pending).acquire_owned().await else {
                 return;
             };

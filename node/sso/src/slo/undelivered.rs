@@ -6,7 +6,8 @@ use castor_url::Url;
 
 const MAX_FIELD_CHARS: usize = 160;
 
-/// Excludes the count of omitted services. The audit log truncates longer texts.
+/// The maximum length of the list, excluding the count of omitted services. The audit log truncates
+/// longer texts.
 const MAX_LIST_BYTES: usize = 1_500;
 
 /// A service that could not be notified.

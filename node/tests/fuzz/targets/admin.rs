@@ -162,7 +162,11 @@ where
         let response = routes.clone().oneshot(request);
         Box::pin(async move {
             let (head, body) = response.await.expect("infallible").into_parts();
-            let body = body.collect().await.expect("a whole body").to_bytes();
+            let body = body
+                .collect()
+                .await
+                .expect("read the response body")
+                .to_bytes();
             (head.status, body)
         })
     })
@@ -174,10 +178,10 @@ impl AdminFixture {
             .enable_time()
             .max_blocking_threads(1)
             .build()
-            .expect("a runtime");
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("users.toml"), "").expect("a file");
-        std::fs::create_dir(folder.path().join("services")).expect("a folder");
+            .expect("build the runtime");
+        let folder = tempfile::tempdir().expect("create a folder");
+        std::fs::write(folder.path().join("users.toml"), "").expect("write the users file");
+        std::fs::create_dir(folder.path().join("services")).expect("create a folder");
         let set = ["audit.file=/dev/null", "authn.password.threads=1"];
         let set = set.map(str::to_owned).to_vec();
         let token = format!("token = \"{TOKEN}\"");
@@ -215,18 +219,20 @@ impl AdminFixture {
         let ready = async {
             while handle.readiness() != Readiness::Ready {
                 if handle.readiness() == Readiness::Draining {
-                    handle.resume().await.expect("resumed");
+                    handle.resume().await.expect("resume the node");
                 }
                 tokio::task::yield_now().await;
             }
         };
         let ready = async { tokio::time::timeout(Duration::from_secs(5), ready).await };
-        self.runtime.block_on(ready).expect("the node serves");
+        self.runtime
+            .block_on(ready)
+            .expect("the node becomes ready");
         while self.sessions.len() < SESSIONS {
             let new = new_session(self.handle.now(), self.sessions_created % SESSIONS);
             let created = self.runtime.block_on(self.handle.create(new));
             self.sessions
-                .push(created.expect("a session").body.id.clone());
+                .push(created.expect("create a session").body.id.clone());
             self.sessions_created += 1;
         }
     }
@@ -242,16 +248,20 @@ impl AdminFixture {
         assert!(allowed_statuses.contains(&status.as_u16()), "{status}");
         let text = String::from_utf8_lossy(response);
         for id in &self.sessions {
-            let secret = id.as_str().rsplit('-').nth(1).expect("a ticket's secret");
-            assert!(!text.contains(secret), "the answer has a ticket in it");
+            let secret = id
+                .as_str()
+                .rsplit('-')
+                .nth(1)
+                .expect("a ticket id has a random part");
+            assert!(!text.contains(secret), "the response leaks a ticket id");
         }
         let remaining = self.sessions.iter().filter(|id| self.is_live(id)).count();
         if !is_authorized {
             assert!(
                 kind == RequestKind::Public || status != StatusCode::OK,
-                "let in without a token"
+                "authorized without a token"
             );
-            assert_eq!(remaining, SESSIONS, "ended without a token");
+            assert_eq!(remaining, SESSIONS, "a session was ended without a token");
             assert_eq!(
                 self.handle.readiness(),
                 Readiness::Ready,
@@ -264,7 +274,7 @@ impl AdminFixture {
             })
             && kind != RequestKind::Admin
         {
-            assert_eq!(remaining, SESSIONS, "ended by a request that ends none");
+            assert_eq!(remaining, SESSIONS, "an unrelated request ended a session");
         }
         if kind != RequestKind::Admin || status != StatusCode::OK {
             return;
@@ -277,7 +287,7 @@ impl AdminFixture {
                 "{response}"
             );
         } else {
-            assert_eq!(remaining, SESSIONS, "only one request ends sessions");
+            assert_eq!(remaining, SESSIONS, "sessions were ended but not reported");
         }
         if let Some(listed) = response.get("sessions").and_then(|list| list.as_array()) {
             assert!(listed.len() <= SESSIONS, "{response}");

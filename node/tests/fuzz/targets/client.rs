@@ -32,11 +32,11 @@ pub fn client(bytes: &[u8]) {
         }
     }
     let range = toml::Value::String("10.0.0.0/8".to_owned());
-    let trusted = [Cidr::from_toml(&range, Path::new("/")).expect("a range")];
+    let trusted = [Cidr::from_toml(&range, Path::new("/")).expect("valid CIDR range")];
     let id_header = HeaderName::from_static("castor-request-id");
     let max_bytes = 8 * bytes.len() + 16_384;
-    let proxy: IpAddr = "10.0.0.1".parse().expect("an address");
-    let untrusted: IpAddr = "192.0.2.1".parse().expect("an address");
+    let proxy: IpAddr = "10.0.0.1".parse().expect("valid IP address");
+    let untrusted: IpAddr = "192.0.2.1".parse().expect("valid IP address");
     for peer in [None, Some(proxy), Some(untrusted)] {
         let connection = PeerConnection { peer, tls: false };
         let client = super::within(max_bytes, || {
@@ -46,7 +46,7 @@ pub fn client(bytes: &[u8]) {
             assert_eq!(
                 (client.address, client.https),
                 (peer, false),
-                "nothing is believed"
+                "forwarding headers must be ignored"
             );
             assert_eq!(client.request_id, None);
         }
@@ -57,7 +57,7 @@ pub fn client(bytes: &[u8]) {
         let is_ipv4_mapped = |address: IpAddr| address.to_canonical() != address;
         assert!(
             !client.address.is_some_and(is_ipv4_mapped),
-            "one address is written one way"
+            "addresses must be canonical"
         );
         let _ = client.address_text();
     }

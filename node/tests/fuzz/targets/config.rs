@@ -48,13 +48,14 @@ pub fn config(bytes: &[u8]) {
                 check_message(problem, file.matches('\n').count() + 1);
             }
             if let Some(other) = replace_token(file) {
-                let reloaded = load_text(&sources, &other).expect_err("as wrong as before");
+                let reloaded =
+                    load_text(&sources, &other).expect_err("still invalid with another token");
                 let reloaded: Vec<&str> = reloaded
                     .problems
                     .iter()
                     .map(|problem| &*problem.0)
                     .collect();
-                assert_eq!(problems, reloaded, "what is said depends on a secret");
+                assert_eq!(problems, reloaded, "the error messages depend on a secret");
             }
         }
     }

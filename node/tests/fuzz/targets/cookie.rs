@@ -20,7 +20,7 @@ pub fn cookie(bytes: &[u8]) {
     let cookie = super::within(max_bytes, || cookies::read(&headers, &ring, None));
     assert!(
         !matches!(cookie, SessionCookie::Session { .. }),
-        "nobody has these keys"
+        "a forged cookie was accepted"
     );
 
     let Ok(sealed) = SealedValue::seal(&ring, KeyPurpose::Cookie, b"TGC", [1; 24], bytes) else {

@@ -14,7 +14,7 @@ pub fn flow(bytes: &[u8]) {
     let max_bytes = 8 * bytes.len() + 16_384;
     if let Ok(text) = std::str::from_utf8(bytes) {
         let opened = super::within(max_bytes, || FlowState::open(text, &ring, NOW, u64::MAX));
-        assert!(opened.is_err(), "nobody has these keys");
+        assert!(opened.is_err(), "a forged flow was accepted");
     }
     let sealed = SealedValue::seal(&ring, KeyPurpose::LoginFlow, b"execution", [1; 24], bytes);
     let Ok(sealed) = sealed.map(|sealed| sealed.to_text()) else {

@@ -28,7 +28,7 @@ pub fn form(bytes: &[u8]) {
         };
         assert!(form.has(name) && !value.is_empty());
         let round_trip = format!("{name}={}", encode(value));
-        let round_trip = Form::parse(round_trip.as_bytes()).expect("our own text");
+        let round_trip = Form::parse(round_trip.as_bytes()).expect("an encoded value parses");
         assert_eq!(round_trip.single(name), Ok(Some(value)));
     }
     let _ = format!("{form:?}");

@@ -71,5 +71,5 @@ pub const ALL: [(&str, Target); 17] = [
 fn test_key_ring() -> KeyRing {
     let text = "castor-key-v1 current 00c0ffee 1795000000000 \
                 AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA";
-    KeyRing::parse(text).expect("a ring")
+    KeyRing::parse(text).expect("valid key ring")
 }

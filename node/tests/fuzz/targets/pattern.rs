@@ -20,7 +20,10 @@ pub fn pattern(bytes: &[u8]) {
         assert!(full.is_err() && part.is_err());
     }
     if !is_balanced(source) {
-        assert!(full.is_err() && part.is_err(), "Java refuses it");
+        assert!(
+            full.is_err() && part.is_err(),
+            "unbalanced brackets must be rejected, as in Java"
+        );
     }
     let matches = |pattern: &Pattern| super::within(MAX_MEMORY_BYTES, || pattern.matches(url));
     if let Ok(pattern) = &full
@@ -29,12 +32,16 @@ pub fn pattern(bytes: &[u8]) {
         && let Some(other) = with_unknown_host(url)
         && !source.contains("nobody")
     {
-        assert_ne!(pattern.matches(&other), Ok(true), "{other} too");
+        assert_ne!(
+            pattern.matches(&other),
+            Ok(true),
+            "a pattern that pins the host also matches {other}"
+        );
     }
     let full = full.as_ref().map(matches);
     let part = part.as_ref().map(matches);
     if let (Ok(Ok(true)), Ok(Ok(part))) = (full, part) {
-        assert!(part, "what covers the whole text is found in it");
+        assert!(part, "a full match implies a partial match");
     }
 }
 

@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 static KEYS: LazyLock<[SamlCredential; 1]> = LazyLock::new(|| {
     let key = include_str!("../../../saml/testdata/sp.key");
     let certificate = include_str!("../../../saml/testdata/sp.crt");
-    [SamlCredential::from_pem(key, certificate).expect("the samples belong together")]
+    [SamlCredential::from_pem(key, certificate).expect("the test key matches its certificate")]
 });
 
 /// The input is the XML of one message.
@@ -31,7 +31,7 @@ pub fn saml_message(bytes: &[u8]) {
     assert_eq!(canonicalize(&reparsed, &[], None), text);
     assert!(
         verify(&root, &[], Sha1Policy::Deny).is_err(),
-        "nobody signed it"
+        "verified without a trusted key"
     );
     let _ = AuthnRequest::parse(&root);
     let _ = LogoutRequest::parse_with_keys(&root, &*KEYS);
@@ -46,5 +46,5 @@ pub fn saml_message(bytes: &[u8]) {
         keys: &*KEYS,
     };
     let result = ValidatedAssertion::from_response(&root, &expected, |_| true);
-    assert!(result.is_err(), "nobody signed it");
+    assert!(result.is_err(), "verified without a trusted key");
 }

@@ -36,6 +36,6 @@ pub fn saml_metadata(bytes: &[u8]) {
     };
     assert!(
         parse_metadata(bytes, &signed, |_| true).is_err(),
-        "nobody signed it"
+        "accepted without a valid signature"
     );
 }

@@ -15,7 +15,7 @@ pub fn saml_query(bytes: &[u8]) {
         if let Some(signature) = received.signature {
             assert!(
                 signature.verify(&[], Sha1Policy::Deny).is_err(),
-                "nobody signed it"
+                "verified without a trusted key"
             );
         }
     }

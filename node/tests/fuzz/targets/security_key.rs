@@ -10,7 +10,7 @@ pub fn security_key(bytes: &[u8]) {
         return;
     };
     let origins = ["https://sso.example.edu"];
-    let party = RelyingParty::new("example.edu", "Example", &origins).expect("good settings");
+    let party = RelyingParty::new("example.edu", "Example", &origins).expect("valid relying party");
     let challenge = &[0xfe; 32];
     let max_bytes = 64 * bytes.len() + 65_536;
     let registered = super::within(max_bytes, || {
@@ -18,8 +18,9 @@ pub fn security_key(bytes: &[u8]) {
     });
     let mut credentials = Vec::new();
     if let Ok(credential) = registered {
-        let text = serde_json::to_string(&credential).expect("it can be stored");
-        let stored: WebauthnCredential = serde_json::from_str(&text).expect("and read again");
+        let text = serde_json::to_string(&credential).expect("the credential serializes");
+        let stored: WebauthnCredential =
+            serde_json::from_str(&text).expect("the credential deserializes");
         assert_eq!(serde_json::to_string(&stored).ok(), Some(text));
         credentials.push(stored);
     }
@@ -32,5 +33,5 @@ pub fn security_key(bytes: &[u8]) {
         credentials: &credentials,
     };
     let verified = party.verify(&assertion, &user, CredentialUse::SecondFactor, challenge);
-    assert!(verified.is_err(), "nobody has this key");
+    assert!(verified.is_err(), "a forged assertion was accepted");
 }

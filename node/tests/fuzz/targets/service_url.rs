@@ -33,7 +33,7 @@ pub fn service_url(bytes: &[u8]) {
     assert_eq!(
         host(&url.matchable()),
         host(first),
-        "what is matched has the host that is visited"
+        "the matched URL must keep the host"
     );
     let matched = url.matchable();
     let (path, _) = matched.split_at(matched.find(['?', '#']).unwrap_or(matched.len()));
@@ -46,7 +46,7 @@ pub fn service_url(bytes: &[u8]) {
     let is_dot_segment = |segment: &str| matches!(segment.split(';').next(), Some("." | ".."));
     assert!(
         !http.contains(&true) || !decoded.split('/').any(is_dot_segment),
-        "a browser or a server would resolve what is matched: {matched:?}"
+        "the matched URL has a dot segment: {matched:?}"
     );
     let target = url.redirect_with_ticket(None, TICKET);
     for location in [&plain, &target] {

@@ -24,7 +24,7 @@ pub fn users(bytes: &[u8]) {
             assert!(line.is_some_and(|line| lines.contains(&line)), "{message}");
             assert!(
                 !message.contains("$argon2"),
-                "no hash in a message: {message}"
+                "the message leaks a password hash: {message}"
             );
         }
     }
@@ -33,14 +33,14 @@ pub fn users(bytes: &[u8]) {
 /// Checks that every user can be looked up, and that no password hash exceeds the cost limits.
 fn check_users(users: &UsersFile) {
     for name in users.names() {
-        let (principal, hash) = users.get(name).expect("named by the file");
+        let (principal, hash) = users.get(name).expect("every listed user can be looked up");
         assert_eq!(principal.name.as_str(), name);
         let entered_name =
             PasswordCredential::new(name, "x").map(|credential| credential.username().to_owned());
         assert_eq!(
             entered_name.as_deref(),
             Ok(name),
-            "nobody could type this name"
+            "the stored name cannot be entered at login"
         );
         let cost = hash.cost();
         assert!(

@@ -1,4 +1,5 @@
-//! The log, `castor doctor` and `castor accounts test` report a user name that two sources have.
+//! The log, `castor doctor` and `castor accounts test` report a user name that exists in two
+//! sources.
 
 use serde_json::{Value, json};
 
@@ -25,7 +26,7 @@ async fn first_source_wins_and_conflict_is_reported() {
 
     node.wait_until("logged in", || try_login(&node).0 == 200);
 
-    node.wait_until("warned", || node.log().contains(WARNING));
+    node.wait_until("the conflict is logged", || node.log().contains(WARNING));
     assert!(!node.log().contains("casuser"), "{}", node.log());
 
     let doctor = run_json(&["doctor", "--json", "--socket", node.socket()]);

@@ -314,7 +314,7 @@ impl ConformanceSuite {
             );
             response.ticket()
         };
-        eventually("the source answers", attempt).await;
+        eventually("the account source is available", attempt).await;
     }
 
     async fn gets_ticket(&self, user: &mut Browser, service: &str) -> bool {

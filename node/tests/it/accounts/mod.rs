@@ -5,7 +5,7 @@ mod conformance;
 #[allow(dead_code, reason = "shared with the system tests")]
 #[path = "../../system/support/database.rs"]
 mod database;
-#[allow(dead_code, reason = "shared with the tests of a node's process")]
+#[allow(dead_code, reason = "shared with the process tests")]
 #[path = "../../node/support.rs"]
 mod process;
 #[allow(dead_code, reason = "shared with the system tests")]

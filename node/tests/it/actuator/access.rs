@@ -88,7 +88,11 @@ async fn unauthorized_requests_are_rejected_without_effect() {
         .into_iter()
         .filter(is_operator_action)
         .collect();
-    assert_eq!(actions, ["SESSIONS_LISTED"], "what was refused is no look");
+    assert_eq!(
+        actions,
+        ["SESSIONS_LISTED"],
+        "rejected requests are not audited as listings"
+    );
 }
 
 #[tokio::test]

@@ -44,7 +44,7 @@ async fn preview_matches_validation_and_needs_no_password() {
     assert!(!response.to_string().contains("ssn"), "{response}");
     assert!(
         cluster.nodes[0].handle.store().is_empty(),
-        "nothing was issued"
+        "a preview issues no ticket"
     );
 }
 

@@ -156,10 +156,10 @@ async fn deleting_by_handle_ends_session_on_all_nodes() {
         "https://portal.example.edu/?a=1"
     );
     cluster
-        .wait_until("ended everywhere", || all_nodes_have(1))
+        .wait_until("the session has ended on all nodes", || all_nodes_have(1))
         .await;
     let (status, _) = operators.actuator_json("DELETE", &path, "").await;
-    assert_eq!(status, 404, "there is none any more");
+    assert_eq!(status, 404, "the session has already ended");
     let (status, _) = operators
         .actuator_json("DELETE", "/ssoSessions/TGT-1-abcdefghijk-n1", "")
         .await;
@@ -271,7 +271,7 @@ async fn registry_lists_tickets_by_type_until_root_ends() {
     let (_, pgts) = operators
         .actuator_json("GET", &format!("{query}PGT"), "")
         .await;
-    assert_eq!(pgts, serde_json::json!([]), "its root has ended");
+    assert_eq!(pgts, serde_json::json!([]), "the PGT ends with its TGT");
     let (status, response) = operators
         .actuator_json("DELETE", "/ticketRegistry/clean", "")
         .await;

@@ -60,7 +60,7 @@ fn first_child(body: &str) -> String {
         match reader.read_event().unwrap() {
             Event::Start(start) if depth == 1 => return start.local_name().as_ref().to_owned(),
             Event::Start(_) => depth += 1,
-            Event::Eof => panic!("nothing below the root: {body}"),
+            Event::Eof => panic!("the root element has no child: {body}"),
             _ => {}
         }
     }
@@ -79,7 +79,7 @@ fn java_client_can_detect_failure_from_element_text() {
             assert_eq!(user, "", "{case}");
             assert!(
                 !failure.trim().is_empty(),
-                "a blank text is no failure: {case}"
+                "the Java client ignores a blank failure message: {case}"
             );
         }
     }

@@ -55,7 +55,10 @@ fn assert_snapshot(name: &str, response: &TestResponse) {
         std::fs::write(&file, &actual).unwrap();
     }
     let expected = std::fs::read_to_string(&file).unwrap_or_default();
-    assert_eq!(actual, expected, "{name} is not as it was");
+    assert_eq!(
+        actual, expected,
+        "{name} differs from the recorded response"
+    );
 }
 
 /// Formats status, sorted headers and body. `Content-Length` is omitted, because it depends on the
@@ -113,7 +116,10 @@ async fn send_get(cluster: &TestCluster, path: &str) -> TestResponse {
 /// Every file must belong to a test, because an unused one would look as if it were checked.
 #[test]
 fn every_snapshot_is_used() {
-    assert!(!is_recording(), "written, not compared");
+    assert!(
+        !is_recording(),
+        "snapshots were recorded; run again to compare them"
+    );
     let sources = [
         include_str!("validation.rs"),
         include_str!("proxy.rs"),

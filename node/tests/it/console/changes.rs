@@ -126,7 +126,7 @@ async fn forged_and_viewer_forms_are_rejected() {
     }
     let (mut viewer, page) = open_sessions_page(&cluster, VIEWER).await;
     assert!(!page.body.contains(END_SESSIONS), "a viewer has no button");
-    // A viewer gets no CSRF token, and cannot use that of another user.
+    // A viewer gets no CSRF token, and cannot use another user's token.
     let fields = [("token", token), ("user", "professor")];
     assert_eq!(viewer.post(router, END_SESSIONS, &fields).await.status, 403);
     assert!(is_logged_in(&cluster, &mut other).await);
@@ -198,7 +198,10 @@ async fn change_requires_recent_authentication() {
     let routers = [&node.router];
     let page = admin.get(&node.router, "/cas/console/sessions").await;
     let page = follow(&mut admin, &routers, page).await;
-    assert_eq!(page.status, 200, "looking needs no password: {page:?}");
+    assert_eq!(
+        page.status, 200,
+        "viewing needs no reauthentication: {page:?}"
+    );
     let fields = [
         ("token", hidden_field(&page, END_SESSIONS, "token")),
         ("user", "casuser"),
@@ -262,7 +265,7 @@ async fn pending_form_survives_reauthentication() {
     );
     assert!(
         is_logged_in(&cluster, &mut other).await,
-        "nothing has happened yet"
+        "the change must wait for confirmation"
     );
     let (token, user) = (
         hidden_field(&page, END_SESSIONS, "token"),

@@ -76,7 +76,7 @@ async fn service_is_registered_by_name_and_url() {
     assert!(accepts_logins(&cluster, "https://wiki.example.org/start").await);
     assert!(!accepts_logins(&cluster, "https://wiki.example.organic/").await);
     let id = hidden_form_field(&page, "save", "id");
-    assert_eq!(id.len(), 13, "milliseconds since 1970: {id}");
+    assert_eq!(id.len(), 13, "expected a timestamp in milliseconds: {id}");
     let results = admin
         .get(router, &format!("{SERVICES_PATH}?search=wiki.exa"))
         .await;
@@ -388,7 +388,10 @@ async fn saml_sp_is_registered_from_metadata() {
     let path = format!("{SERVICES_PATH}/new?kind=saml");
     let page = open_as(&mut admin, &[router], &path, ADMIN).await;
     assert!(page.body.contains("type=\"file\""), "{}", page.body);
-    assert!(!page.body.contains("id=\"name\""), "one thing at a time");
+    assert!(
+        !page.body.contains("id=\"name\""),
+        "the first step asks only for metadata"
+    );
     let entity_id = "https://wiki.example.org/sp?a=1";
     let metadata = |extra: &str| {
         format!(
@@ -429,7 +432,7 @@ async fn saml_sp_is_registered_from_metadata() {
     }
     assert!(
         !page.body.contains("name=\"signs\""),
-        "the metadata says it"
+        "the metadata determines this field"
     );
 
     let fields = [

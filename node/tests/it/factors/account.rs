@@ -40,7 +40,7 @@ async fn totp_is_enrolled_by_first_valid_code_and_then_required() {
     let codes = submit_account_form(&mut jane, node, (&page, "/codes"), &[]).await;
     assert!(
         codes.body.contains("We show these codes only now"),
-        "no further question"
+        "no reauthentication is needed after enrollment"
     );
 
     let mut other_browser = browser();
@@ -68,7 +68,7 @@ async fn recovery_codes_are_shown_once_and_work_once() {
     let (mut jane, page) = open_account_page(node, CASUSER, None).await;
     assert!(
         !page.body.contains("Recovery codes"),
-        "they need an app or a key beside them"
+        "recovery codes require another factor"
     );
     let mut phone = enroll_totp(node, "casuser", "Phone").await;
     let (mut jane2, page) = open_account_page(node, CASUSER, Some(&mut phone)).await;

@@ -155,7 +155,10 @@ async fn callback_works_once_at_any_node_in_the_same_browser() {
     let (mut other, _) = start_login(first, &login_path("duo")).await;
     let response = other.get(&second.router, &duo.allow(&page)).await;
     assert_refused(&response, PASSWORD_FORM);
-    assert!(response.body.contains("duo.example.edu"), "it leads on");
+    assert!(
+        response.body.contains("duo.example.edu"),
+        "the page must link to Duo"
+    );
     for query in ["", "?state=.", "?state=%ff", "?state=TST-1.x&duo_code=1"] {
         let response = other.get(&second.router, &format!("/cas/duo{query}")).await;
         assert_refused(&response, PASSWORD_FORM);

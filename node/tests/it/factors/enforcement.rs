@@ -84,7 +84,12 @@ async fn no_route_bypasses_mfa() {
     let (pgt, _) = fixture.pgt("https://mail.example.edu/").await;
     let node = &fixture.cluster.nodes[0];
     for (case, path, status, message) in [
-        ("an older session", LOGIN_BANK.to_owned(), 200, TOTP_PROMPT),
+        (
+            "existing session without MFA",
+            LOGIN_BANK.to_owned(),
+            200,
+            TOTP_PROMPT,
+        ),
         (
             "SAML 1.1",
             "/cas/login?TARGET=https://bank.example.edu/".to_owned(),
@@ -99,7 +104,7 @@ async fn no_route_bypasses_mfa() {
             "id=\"password\"",
         ),
         (
-            "an application that asks for it",
+            "authn_method parameter",
             format!("{LOGIN}&authn_method=mfa-gauth"),
             200,
             TOTP_PROMPT,
@@ -215,7 +220,7 @@ async fn rest_client_sends_code_with_password() {
             assert_eq!(has_hint, bank_status == 403, "{code}: {grant:?}");
         }
     }
-    // The exempt network lifts the global requirement, but not that of a service.
+    // The exempt network lifts the global requirement, but not a service's own requirement.
     node.apply_settings(&[("factors.demanded_of", "[\"*\"]")])
         .await;
     let created = rest_post(node, "/cas/v1/tickets", &credentials, campus).await;
@@ -395,9 +400,16 @@ async fn reopened_enrollment_page_keeps_its_secret() {
     let (first, login) = submit_password(&mut professor, node, LOGIN, PROFESSOR).await;
     let (second, _) = submit_password(&mut professor, node, LOGIN, PROFESSOR).await;
     assert_eq!(secret(&first), secret(&second));
-    assert!(!first.body.contains("value=\"proceed\""), "it is demanded");
+    assert!(
+        !first.body.contains("value=\"proceed\""),
+        "enrollment cannot be skipped"
+    );
     let (other, _) = submit_password(&mut browser(), node, LOGIN, PROFESSOR).await;
-    assert_ne!(secret(&first), secret(&other), "another browser");
+    assert_ne!(
+        secret(&first),
+        secret(&other),
+        "another browser gets a different secret"
+    );
     let (other, _) = submit_password(&mut browser(), node, LOGIN, CASUSER).await;
     assert!(other.body.contains(TOTP_PROMPT));
 
@@ -439,7 +451,7 @@ async fn grace_period_shows_notice_and_offers_enrollment() {
     let page = submit_login_form(&mut professor, node, (&login, &notice), &enroll).await;
     assert!(
         page.body.contains("value=\"proceed\""),
-        "a way back: {page:?}"
+        "enrollment can be postponed: {page:?}"
     );
     let response = submit_login_form(&mut professor, node, (&login, &page), &proceed).await;
     assert!(response.ticket().is_some(), "{response:?}");
@@ -448,7 +460,10 @@ async fn grace_period_shows_notice_and_offers_enrollment() {
     let response = submit_code(&mut professor, node, (&page, &login), &code).await;
     assert!(response.ticket().is_some(), "{response:?}");
     let (response, _) = submit_password(&mut browser(), node, LOGIN, PROFESSOR).await;
-    assert!(response.ticket().is_some(), "has one: {response:?}");
+    assert!(
+        response.ticket().is_some(),
+        "an enrolled user sees no notice: {response:?}"
+    );
 
     node.apply_settings(&[rule, ("factors.demanded_from", "\"2026-01-01 00:00Z\"")])
         .await;

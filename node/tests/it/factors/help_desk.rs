@@ -53,7 +53,11 @@ async fn help_desk_sees_only_its_own_pages() {
     let fields = [("token", &*token), ("user", "jane")];
     let result = agent.post(&node.router, path, &fields).await;
     assert!(result.body.contains("class=\"secret\""), "{}", result.body);
-    assert_eq!(mfa_record(node, "jane").totp.len(), 1, "nothing is removed");
+    assert_eq!(
+        mfa_record(node, "jane").totp.len(),
+        1,
+        "a bypass code removes no factor"
+    );
 }
 
 async fn fail_login(node: &TestNode, name: &str) {
@@ -212,7 +216,7 @@ async fn help_desk_socket_serves_only_help_desk_routes() {
     );
     let (status, _) =
         request_bypass_code(node, AdminCaller::HelpDesk, "user=casuser&end=true").await;
-    assert_eq!(status, 400, "the pass of an administrator");
+    assert_eq!(status, 400, "an administrator's bypass code");
 }
 
 #[tokio::test]

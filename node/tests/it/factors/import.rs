@@ -41,7 +41,7 @@ async fn imported_totp_secret_works() {
     assert_eq!(preview, (200, expected.clone()));
     assert!(
         mfa_record(node, "casuser").totp.is_empty(),
-        "a trial changes nothing"
+        "a dry run changes nothing"
     );
     assert_eq!(
         import(node, AdminCaller::Socket, false, &users).await,

@@ -1,6 +1,6 @@
 //! Tests the management of security keys on the account page.
 
-#[expect(dead_code, reason = "the tests of the crate for keys need more of it")]
+#[expect(dead_code, reason = "shared with another crate's WebAuthn tests")]
 #[path = "../../../factors/tests/webauthn/key.rs"]
 pub(crate) mod key;
 
@@ -37,7 +37,7 @@ pub(super) fn new_key(number: u8) -> SoftAuthenticator {
 /// Extracts the WebAuthn options from a page.
 pub(crate) fn webauthn_options(page: &TestResponse) -> String {
     let options = between(&page.body, "data-options=\"", "\"");
-    let options = options.unwrap_or_else(|| panic!("no options: {page:?}"));
+    let options = options.unwrap_or_else(|| panic!("no WebAuthn options: {page:?}"));
     options.replace("&quot;", "\"")
 }
 
@@ -76,7 +76,7 @@ async fn key_is_registered_once_and_authenticates() {
     let id = mfa_record(node, "casuser").keys[0].credential.id.clone();
     assert!(
         webauthn_options(&second_prompt).contains(&id),
-        "the browser refuses it"
+        "the registered key must be listed in excludeCredentials"
     );
 
     let mut other_browser = browser();

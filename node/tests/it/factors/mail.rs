@@ -170,7 +170,10 @@ async fn delivery_is_retried_and_failures_are_audited() {
             "" => drop(enroll_via_account_page(node).await),
             user => drop(reset_mfa(node, AdminCaller::Socket, user).await),
         }
-        wait_until("the record has it", || mail_events(&cluster).len() == count).await;
+        wait_until("the delivery result is audited", || {
+            mail_events(&cluster).len() == count
+        })
+        .await;
         let (recorded, detail) = mail_events(&cluster).remove(count - 1);
         assert!(
             recorded == action && detail.contains(message),
@@ -195,7 +198,7 @@ async fn pending_mails_are_limited_per_user() {
     for _ in 0..6 {
         submit_account_form(&mut jane, node, (&page, "/codes"), &[]).await;
     }
-    wait_until("a mail is left out", || !mail_events(&cluster).is_empty()).await;
+    wait_until("a mail is dropped", || !mail_events(&cluster).is_empty()).await;
     let (action, detail) = mail_events(&cluster).remove(0);
     assert_eq!(action, "MFA_MAIL_FAILED");
     assert!(detail.starts_with("codes: 5 other mails"), "{detail}");
@@ -271,7 +274,10 @@ async fn unacknowledged_mail_is_sent_at_most_twice() {
     let server = MockSmtpServer::start(MailSecurity::Plain, &["LETTER"; 5]).await;
     let cluster = start_with_smtp(server.port).await;
     reset_mfa(&cluster.nodes[0], AdminCaller::Socket, "casuser").await;
-    wait_until("the record has it", || !mail_events(&cluster).is_empty()).await;
+    wait_until("the delivery result is audited", || {
+        !mail_events(&cluster).is_empty()
+    })
+    .await;
     let (action, detail) = mail_events(&cluster).remove(0);
     assert_eq!(action, "MFA_MAIL_FAILED");
     assert!(detail.contains("it may have accepted the mail"), "{detail}");

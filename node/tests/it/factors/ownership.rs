@@ -134,12 +134,12 @@ async fn start_cluster(
 async fn enroll_and_log_in(node: &TestNode, name: &'static str) -> TotpDevice {
     let mut phone = enroll_totp(node, name, "Phone").await;
     open_account_page(node, (name, PASSWORD), Some(&mut phone)).await;
-    wait_until("the owner is known", || {
+    wait_until("the record has an owner", || {
         !mfa_record(node, name).owner.is_empty()
     })
     .await;
     let factors = node.sso.factors.as_ref().unwrap();
-    wait_until("the record is found by the id", || {
+    wait_until("the record is indexed by account id", || {
         factors.is_bound(&UserName::from_stored(name), &mfa_record(node, name).owner)
     })
     .await;
@@ -213,7 +213,7 @@ async fn security_key_follows_renamed_user() {
     .await;
     assert!(page.body.contains("Blue is registered"), "{}", page.body);
     let factors = node.sso.factors.as_ref().unwrap();
-    wait_until("the owner is known", || {
+    wait_until("the record has an owner", || {
         factors.is_bound(&UserName::from_stored("doe"), "campus:1")
     })
     .await;
@@ -275,7 +275,7 @@ async fn reset_transfers_record_to_new_holder_of_name() {
     let key = between(&setup.body, "<code class=\"secret\">", "<").unwrap();
     let mut phone = TotpDevice::new(key);
     submit_code(&mut newcomer, node, (&setup, &login), &phone.next_code()).await;
-    wait_until("the name is theirs", || {
+    wait_until("the record belongs to the new account", || {
         mfa_record(node, "doe").owner == "campus:2"
     })
     .await;
@@ -325,7 +325,7 @@ async fn renumbered_users_can_log_in_and_operator_rebinds_them() {
     assert_eq!(
         mfa_record(node, "ada").owner,
         "campus:1",
-        "only an operator can say so"
+        "only an operator can change the owner"
     );
     let (_, report) = factors_request(node, ("GET", "owners"), "").await;
     let expected = json!([
@@ -467,7 +467,7 @@ async fn openldap_distinguishes_rename_from_name_reuse() {
     assert_eq!(
         result["removed"],
         json!([]),
-        "the owner is there with another name"
+        "a renamed user's record is kept"
     );
     let (_, report) = factors_request(node, ("GET", "owners"), "").await;
     assert_eq!(

@@ -101,7 +101,7 @@ pub(crate) async fn register_passkey(
 /// Extracts the WebAuthn request options that the login page's script reads.
 fn request_options(page: &TestResponse) -> &str {
     let options = between(&page.body, "application/json\">", "</script>");
-    options.unwrap_or_else(|| panic!("no passkey is asked for: {page:?}"))
+    options.unwrap_or_else(|| panic!("the page offers no passkey login: {page:?}"))
 }
 
 /// Returns the form value that the login page's script would submit.
@@ -165,7 +165,7 @@ async fn passkey_satisfies_password_and_mfa() {
         "{text}"
     );
     let is_recorded = || mfa_record(node, "casuser").keys[0].last_used.is_some();
-    wait_until("the use is noted", is_recorded).await;
+    wait_until("the last use is recorded", is_recorded).await;
     // The password alone is still not enough.
     let (prompt, _) = submit_password(&mut browser(), node, BANK_LOGIN, CASUSER).await;
     assert!(prompt.body.contains("data-webauthn=\"get\""), "{prompt:?}");
@@ -328,7 +328,7 @@ fn passkey_satisfies_expected_authn_contexts() {
         attributes: vec![],
     });
     user.login.method = LoginMethod::Passkey { is_expired: false };
-    // A further factor, or a browser that is remembered for one, takes nothing away.
+    // An additional factor or a trusted browser does not change which contexts are satisfied.
     for (factor, proof) in [
         ("mfa-webauthn", FactorProof::Presented),
         ("mfa-gauth", FactorProof::TrustedBrowser),
@@ -343,7 +343,7 @@ fn passkey_satisfies_expected_authn_contexts() {
 }
 
 #[tokio::test]
-#[ignore = "it stores a thousand records; `make clients` runs it"]
+#[ignore = "stores a thousand records; run by `make clients`"]
 async fn thousand_disabled_or_reassigned_accounts_are_rejected() {
     let (cluster, directory) = start_cluster().await;
     let node = &cluster.nodes[0];
@@ -507,7 +507,10 @@ async fn service_can_require_password_or_renew() {
     assert!(gateway.status.is_redirection() && gateway.ticket().is_none());
     let stricter = "/cas/login?service=https%3A%2F%2Fportal.example.edu%2F&authn_method=mfa-gauth";
     let response = jane.get(&node.router, stricter).await;
-    assert!(response.ticket().is_none(), "a key is no app: {response:?}");
+    assert!(
+        response.ticket().is_none(),
+        "a passkey does not satisfy a TOTP requirement: {response:?}"
+    );
 
     let renew = format!("{BANK_LOGIN}&renew=true");
     let page = jane.get(&node.router, &renew).await;

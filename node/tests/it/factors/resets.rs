@@ -77,7 +77,7 @@ async fn reset_ends_sessions_and_bypass_code_allows_enrollment() {
     assert!(after.totp.len() == 1 && after.enrollment_code.is_none());
     let (prompt, login) = submit_password(&mut attacker, node, "/cas/login", CASUSER).await;
     let retry = submit_code(&mut attacker, node, (&prompt, &login), bypass_code).await;
-    assert_eq!(retry.status, 401, "the pass is used up");
+    assert_eq!(retry.status, 401, "the bypass code is used up");
     let events = cluster.audit_events(0);
     let reset = events.iter().find(|event| event["action"] == "MFA_RESET");
     assert_eq!(reset.unwrap()["what"], "casuser");

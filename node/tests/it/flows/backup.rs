@@ -135,7 +135,11 @@ async fn restore_does_not_change_mfa_records() {
         };
         let preview = documents.preview(restore.clone(), naming).await.unwrap();
         let kept: Vec<&str> = preview.kept.iter().map(|entry| &*entry.key).collect();
-        assert_eq!(kept, ["jane"], "nothing is kept in silence");
+        assert_eq!(
+            kept,
+            ["jane"],
+            "the preview lists the records that are not restored"
+        );
         let saved = documents.restore(restore, "jane").await.unwrap();
         assert!(saved.versions.is_empty());
         assert_eq!(latest(), before);

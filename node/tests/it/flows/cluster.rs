@@ -121,7 +121,7 @@ async fn proxy_retry_gets_the_same_response() {
     let response = other.get(&cluster.nodes[0].router, &changed).await;
     assert!(
         response.body.contains("INVALID_TICKET"),
-        "another question is another claim"
+        "a different request is a different claim"
     );
 
     // An untrusted client sends the same header, which is ignored, so only one request succeeds.

@@ -30,7 +30,7 @@ async fn start_cluster() -> TestCluster {
         }
     };
     let voting = tokio::time::timeout(Duration::from_secs(30), voting).await;
-    voting.expect("all vote after some steps");
+    voting.expect("the nodes start voting within a few steps");
     cluster
 }
 
@@ -81,7 +81,7 @@ async fn concurrent_claims_have_exactly_one_winner() {
         assert_eq!(
             claim(other_node, attempts[winner]).await,
             SingleUseOutcome::Accepted,
-            "sent again"
+            "a retry of the winning attempt is accepted"
         );
         assert_eq!(claim(other_node, "late").await, SingleUseOutcome::Rejected);
     }

@@ -53,7 +53,10 @@ async fn each_request_logs_one_line_with_proxy_request_id() {
         ("other", 404, ""),
     ];
     assert_eq!(actual, expected);
-    assert!(!log.text().contains(&ticket), "whole ticket ids are secret");
+    assert!(
+        !log.text().contains(&ticket),
+        "ticket ids must be masked in the log"
+    );
 
     for (node, action) in [
         (0, "SERVICE_TICKET_CREATED"),
@@ -80,6 +83,6 @@ async fn warning_has_request_id_at_warn_level() {
     drop(logging);
     let text = log.text();
     let line: serde_json::Value = serde_json::from_str(text.trim()).unwrap();
-    assert_eq!(line["message"], "no ticket", "and nothing else");
+    assert_eq!(line["message"], "no ticket", "only the warning is logged");
     assert_eq!(line["span"]["request_id"], "f00dfeed02");
 }

@@ -50,7 +50,7 @@ async fn unknown_user_name_is_masked_but_searchable() {
     assert_eq!(refusal["mask"], mask);
     assert_eq!(
         refusal["person"], "correct-horse-7",
-        "as the operator typed it"
+        "the result shows the name from the search"
     );
     let path = format!("/cas/actuator/auditevents?principal={MISPLACED_PASSWORD}");
     let result = admin_request(&cluster, "GET", &path, "").await;

@@ -57,7 +57,7 @@ async fn removal_of_dead_node_propagates_and_is_audited() {
     let cluster = start_with_dead_node().await;
     let try_remove =
         async || Some(remove_member(&cluster, 0, "node=n3").await).filter(|(code, _)| *code != 409);
-    let (code, response) = eventually("the node is found dead", try_remove).await;
+    let (code, response) = eventually("the node is detected as dead", try_remove).await;
     let incarnation = cluster.nodes[2].member.incarnation.to_string();
     assert_eq!(
         (code, &response["removed"]),
@@ -67,17 +67,21 @@ async fn removal_of_dead_node_propagates_and_is_audited() {
     assert_eq!(response["incarnation"], incarnation);
     assert!(!has_peer(&cluster, 0, 2).await);
     let has_propagated = async || (!has_peer(&cluster, 1, 2).await).then_some(());
-    eventually("the other node is told", has_propagated).await;
+    eventually("the removal reaches the other node", has_propagated).await;
     assert!(has_peer(&cluster, 0, 1).await && has_peer(&cluster, 1, 0).await);
 
     let (code, _) = remove_member(&cluster, 0, "node=n3").await;
-    assert_eq!(code, 404, "it is not known any more");
+    assert_eq!(code, 404, "the node is already removed");
     let events = cluster.audit_events(0);
     let removals: Vec<&Value> = events
         .iter()
         .filter(|line| line["action"] == "NODE_REMOVED")
         .collect();
-    assert_eq!(removals.len(), 1, "once, and no refusal: {events:?}");
+    assert_eq!(
+        removals.len(),
+        1,
+        "only the successful removal is audited: {events:?}"
+    );
     assert_eq!(
         removals[0]["what"],
         format!("n3, incarnation {incarnation}")

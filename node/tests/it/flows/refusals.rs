@@ -73,7 +73,10 @@ async fn refused_ticket_is_found_by_user_on_validating_node() {
         ("used_ticket", (Some(PORTAL), None)),
     ];
     assert_eq!(actual, expected);
-    assert!(!format!("{refusals:?}").contains(&other), "ids are secret");
+    assert!(
+        !format!("{refusals:?}").contains(&other),
+        "ticket ids must be masked"
+    );
     let reasons = |refusals: Vec<RefusalRecord>| -> Vec<String> {
         refusals.into_iter().map(|refusal| refusal.reason).collect()
     };
@@ -116,7 +119,7 @@ async fn evicted_ticket_is_still_found_by_user() {
     let store = node.handle.store();
     let is_evicted = || store.gauges().tickets(TicketKind::St) == 0;
     cluster
-        .wait_until("the ticket is forgotten", is_evicted)
+        .wait_until("the ticket is evicted", is_evicted)
         .await;
     let path = format!(
         "/cas/serviceValidate?service={PORTAL}&ticket={}",

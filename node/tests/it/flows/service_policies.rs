@@ -106,10 +106,17 @@ async fn service_with_max_authentication_age_prompts_again() {
     assert_eq!(gateway.header("location"), "https://grades.example.edu/");
     let granted = browser.log_in(router, &path).await;
     assert!(granted.ticket().is_some(), "{granted:?}");
-    assert_ne!(browser.cookies.get("TGC").cloned(), first, "a new session");
+    assert_ne!(
+        browser.cookies.get("TGC").cloned(),
+        first,
+        "reauthentication starts a new session"
+    );
     let portal = login_path("https://portal.example.edu/home");
     let other = browser.get(router, &portal).await;
-    assert!(other.ticket().is_some(), "others are content with it");
+    assert!(
+        other.ticket().is_some(),
+        "other services accept the session"
+    );
 }
 
 #[tokio::test]

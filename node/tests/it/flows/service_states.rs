@@ -30,7 +30,7 @@ async fn draining_node_finishes_pending_logins_and_refuses_new_ones() {
     let response = browser.post(&node.router, "/cas/login", &fields).await;
     assert_eq!(
         response.status, 302,
-        "a form that was delivered is finished: {response:?}"
+        "a login that began before the drain completes: {response:?}"
     );
     let path = format!("/cas/serviceValidate?service={SERVICE}&ticket={ticket}");
     let valid = Browser::new().get(&node.router, &path).await;
@@ -114,7 +114,10 @@ async fn unready_node_returns_503_except_for_assets() {
     let page = Browser::new().get(router, "/cas/nothing").await;
     let stylesheet = page.body.split('"').find(|s| s.contains("/assets/"));
     let stylesheet = Browser::new().get(router, stylesheet.unwrap()).await;
-    assert_eq!(stylesheet.status, 200, "the page can be shown");
+    assert_eq!(
+        stylesheet.status, 200,
+        "the error page's stylesheet is served"
+    );
 }
 
 /// A reverse proxy would treat 503 as a node failure and retry at the next node, which is also

@@ -73,7 +73,10 @@ async fn oldest_session_is_ended_with_single_logout() {
         .wait_until("some milliseconds have passed", clock_advanced)
         .await;
     let mut second = cluster.log_in(1).await;
-    assert!(cluster.is_logged_in(2, &mut first).await, "two are allowed");
+    assert!(
+        cluster.is_logged_in(2, &mut first).await,
+        "two sessions are allowed"
+    );
     let mut third = cluster.log_in(2).await;
     assert!(!cluster.is_logged_in(1, &mut first).await);
     for browser in [&mut second, &mut third] {
@@ -81,7 +84,7 @@ async fn oldest_session_is_ended_with_single_logout() {
     }
     let is_notified = || service.requests().len() == 1;
     cluster
-        .wait_until("the application is told", is_notified)
+        .wait_until("the service is notified", is_notified)
         .await;
     let events = cluster.audit_events(2);
     let end = events
@@ -115,7 +118,10 @@ async fn reauthentication_replaces_only_own_session() {
     assert_eq!(logout.status, 200);
     let is_notified = || service.requests().len() == 1;
     cluster
-        .wait_until("the application went over to the new session", is_notified)
+        .wait_until(
+            "the service visited in the replaced session is notified",
+            is_notified,
+        )
         .await;
 }
 
@@ -131,7 +137,7 @@ async fn excess_login_is_refused_until_a_session_ends() {
         "{}",
         refused.body
     );
-    assert!(refused.tgc().is_none(), "no session, no cookie");
+    assert!(refused.tgc().is_none(), "a refused login sets no cookie");
     let mut client = Browser::new().with_header("Accept", "text/plain");
     let fields = [("username", "casuser"), ("password", "Mellon")];
     let response = client
@@ -172,10 +178,13 @@ async fn login_from_new_address_replaces_pinned_session() {
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert_ne!(
         roaming.cookies, before,
-        "what is bound to elsewhere is not gone on with"
+        "a session pinned to another client is not reused"
     );
     assert!(cluster.is_logged_in(0, &mut roaming).await);
-    assert!(!cluster.is_logged_in(0, &mut home).await, "replaced");
+    assert!(
+        !cluster.is_logged_in(0, &mut home).await,
+        "the old session was replaced"
+    );
     // Without the cookie, the login exceeds the limit. The cookie of another user replaces no
     // session.
     let refused = browser_at("203.0.113.8")
@@ -196,7 +205,7 @@ async fn login_from_new_address_replaces_pinned_session() {
     assert!(granted.ticket().is_some(), "{granted:?}");
     assert!(
         cluster.is_logged_in(0, &mut roaming).await,
-        "not theirs to replace"
+        "another user's login must not replace the session"
     );
 }
 
@@ -264,7 +273,7 @@ async fn limit_is_enforced_on_first_use_after_partition_heals() {
     cluster.net.heal(&a.member, &b.member);
     let is_replicated = || cluster.session_count(0) == 2 && cluster.session_count(1) == 2;
     cluster
-        .wait_until("both sides know both", is_replicated)
+        .wait_until("both nodes have both sessions", is_replicated)
         .await;
     let settled = || {
         let trigger = SessionLimitTrigger::BeforeUse;
@@ -272,11 +281,11 @@ async fn limit_is_enforced_on_first_use_after_partition_heals() {
             && !b.tickets.excess_sessions("casuser", trigger).is_empty()
     };
     cluster
-        .wait_until("neither session is brand new", settled)
+        .wait_until("both nodes detect the excess session", settled)
         .await;
     assert!(
         cluster.is_logged_in(0, &mut second).await,
-        "the newer one stays"
+        "the newer session is kept"
     );
     assert!(!cluster.is_logged_in(1, &mut first).await);
     assert_eq!((cluster.session_count(0), cluster.session_count(1)), (1, 1));

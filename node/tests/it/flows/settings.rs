@@ -32,7 +32,7 @@ async fn running_node_applies_cluster_settings() {
     assert!(login.body.contains("rememberMe") && login.body.contains("Heute zu"));
     assert!(
         !login.body.contains("name=\"warn\""),
-        "the node's own setting counts more"
+        "the node's own setting takes precedence"
     );
     let mut new = Browser::new();
     let response = new.log_in(&node.router, PORTAL).await;
@@ -46,11 +46,7 @@ async fn running_node_applies_cluster_settings() {
         true
     });
     lifetimes.sort_unstable();
-    assert_eq!(
-        lifetimes,
-        [3, 8],
-        "a session keeps the life that it began with"
-    );
+    assert_eq!(lifetimes, [3, 8], "a session keeps its original lifetime");
     assert!(old.get(&node.router, PORTAL).await.ticket().is_some());
 }
 

@@ -116,7 +116,7 @@ async fn logout_owner_notifies_each_service_once_with_newest_ticket() {
     let page = browser.get(&c.router, "/cas/logout").await;
     assert!(page.status == 200 && page.body.contains("You are signed out"));
     cluster
-        .wait_until("both are told", || {
+        .wait_until("both services are notified", || {
             wiki.requests().len() + shop.requests().len() == 2
         })
         .await;
@@ -126,7 +126,7 @@ async fn logout_owner_notifies_each_service_once_with_newest_ticket() {
         assert_eq!(element_text(request, "saml:NameID"), "CASUSER");
     }
     cluster
-        .wait_until("the record has it", || {
+        .wait_until("the logout is audited", || {
             cluster.counter(2, "castor_audit_events_total", "LOGOUT_SUCCESS") == 1.0
         })
         .await;
@@ -138,7 +138,7 @@ async fn logout_owner_notifies_each_service_once_with_newest_ticket() {
     for node in 0..3 {
         let waiting = || cluster.gauge(node, "castor_slo_sessions_waiting");
         cluster
-            .wait_until("nobody is left to be told", || waiting() == 0.0)
+            .wait_until("no logout request is pending", || waiting() == 0.0)
             .await;
     }
     let started = |node| cluster.counter(node, "castor_slo_sessions_total", "logout");
@@ -162,13 +162,13 @@ async fn logout_completes_after_client_disconnects() {
     let response = tokio::time::timeout(Duration::from_millis(100), response).await;
     assert!(
         response.is_err(),
-        "the browser went away before: {response:?}"
+        "the client must disconnect before the response: {response:?}"
     );
     cluster
-        .wait_until("the application is told", || app.requests().len() == 1)
+        .wait_until("the service is notified", || app.requests().len() == 1)
         .await;
     cluster
-        .wait_until("the record has it", || {
+        .wait_until("the logout is audited", || {
             cluster.counter(0, "castor_audit_events_total", "LOGOUT_SUCCESS") == 1.0
         })
         .await;
@@ -190,7 +190,9 @@ async fn unavailable_service_is_retried_without_delaying_logout() {
     browser.get(router, "/cas/logout").await;
     assert!(slow.requests().len() < 3, "the page waited for the retries");
     cluster
-        .wait_until("the slow one is told", || slow.requests().len() == 3)
+        .wait_until("the slow service is notified", || {
+            slow.requests().len() == 3
+        })
         .await;
     let requests = slow.requests();
     assert!(
@@ -199,7 +201,7 @@ async fn unavailable_service_is_retried_without_delaying_logout() {
             .all(|request| request_id(request) == request_id(&requests[0]))
     );
     cluster
-        .wait_until("counted", || {
+        .wait_until("both deliveries are counted", || {
             cluster.counter(0, "castor_slo_requests_total", "told") == 2.0
         })
         .await;
@@ -222,7 +224,7 @@ async fn rejected_logout_request_is_audited() {
     browser.get(router, &login_path(&service)).await;
     browser.get(router, "/cas/logout").await;
     cluster
-        .wait_until("recorded", || {
+        .wait_until("the failure is audited", || {
             cluster.counter(0, "castor_audit_events_total", "LOGOUT_FAILED") == 1.0
         })
         .await;
@@ -272,13 +274,15 @@ async fn peer_takes_over_when_logout_owner_dies() {
         cluster.nodes[node].inject.send(gossip).await.unwrap();
     }
     cluster
-        .wait_until("the survivor tells", || app.requests().len() == 2)
+        .wait_until("a surviving node notifies the service", || {
+            app.requests().len() == 2
+        })
         .await;
     let requests = app.requests();
     assert_eq!(
         request_id(&requests[0]),
         request_id(&requests[1]),
-        "a double is recognisable"
+        "a retry keeps the request id"
     );
     assert_eq!(element_text(&requests[1], "samlp:SessionIndex"), ticket);
     assert_eq!(element_text(&requests[1], "saml:NameID"), "CASUSER");
@@ -306,7 +310,7 @@ async fn front_channel_logout_goes_through_browser() {
         .ticket()
         .unwrap();
     let page = browser.get(router, "/cas/logout").await;
-    assert_eq!(page.status, 200, "it is the page that tells");
+    assert_eq!(page.status, 200, "the logout page notifies the service");
     let (_, rest) = page.body.split_once("<img class=\"tell\" src=\"").unwrap();
     let url = rest.split('"').next().unwrap();
     let url = url.replace("&amp;", "&").replace("&#x2f;", "/");
@@ -406,7 +410,7 @@ async fn logout_requires_confirmation_if_configured() {
     let page = browser.get(router, "/cas/logout").await;
     assert!(
         page.body.contains("You were not signed in"),
-        "nothing to ask"
+        "no confirmation without a session"
     );
     browser.log_in(router, "/cas/login").await;
     let prompt = browser
@@ -421,7 +425,7 @@ async fn logout_requires_confirmation_if_configured() {
     let refused = foreign.post(router, "/cas/logout", &[]).await;
     assert!(
         refused.body.contains("Sign out?"),
-        "another site cannot answer"
+        "a cross-site POST cannot confirm the logout"
     );
     let result = browser.post(router, "/cas/logout", &[]).await;
     assert!(
@@ -461,7 +465,7 @@ async fn nothing_is_sent_if_disabled_or_wildcard_matches_private_address() {
         let sessions = cluster.counter(0, "castor_slo_sessions_total", "logout");
         assert_eq!(sessions, started);
         cluster
-            .wait_until("it has been given up", || {
+            .wait_until("single logout has finished", || {
                 cluster.gauge(0, "castor_slo_sessions_waiting") == 0.0
                     && cluster.counter(0, "castor_outbound_requests_total", "private") == started
             })
@@ -476,7 +480,7 @@ async fn shutdown_waits_only_for_pending_logout_requests() {
     let node = &cluster.nodes[0];
     let long = Duration::from_secs(60);
     let idle = tokio::time::timeout(Duration::from_secs(10), node.sso.slo.drain(long));
-    assert!(idle.await.is_ok(), "nobody is to be told");
+    assert!(idle.await.is_ok(), "no logout request is pending");
     let slow = LogoutReceiver::start().await;
     slow.queue_statuses(&[0]);
     let mut browser = Browser::new();
@@ -484,10 +488,12 @@ async fn shutdown_waits_only_for_pending_logout_requests() {
     browser.get(&node.router, &login_path(&slow.url("/"))).await;
     browser.get(&node.router, "/cas/logout").await;
     cluster
-        .wait_until("it is being told", || slow.requests().len() == 1)
+        .wait_until("the logout request has arrived", || {
+            slow.requests().len() == 1
+        })
         .await;
     let busy = tokio::time::timeout(Duration::from_millis(300), node.sso.slo.drain(long));
-    assert!(busy.await.is_err(), "somebody is being told");
+    assert!(busy.await.is_err(), "a logout request is in progress");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -585,13 +591,17 @@ async fn redirect_is_treated_as_failure() {
     browser.get(router, &login_path(&app.url("/x"))).await;
     browser.get(router, "/cas/logout").await;
     let failed = || cluster.counter(0, "castor_audit_events_total", "LOGOUT_FAILED") == 1.0;
-    cluster.wait_until("recorded", failed).await;
+    cluster.wait_until("the failure is audited", failed).await;
     let (_, detail) = cluster.last_action(0);
     assert!(
         detail.contains(": 0 told, not told: ") && detail.ends_with("(status 302)"),
         "{detail}"
     );
-    assert_eq!(app.requests().len(), 1, "asking again would not change it");
+    assert_eq!(
+        app.requests().len(),
+        1,
+        "a permanent failure is not retried"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -612,7 +622,7 @@ async fn evicted_visits_are_audited_as_not_notified() {
     };
     // The event is written a moment after the request is counted.
     let recorded = || cluster.audit_events(0).iter().any(mentions_eviction);
-    cluster.wait_until("recorded", recorded).await;
+    cluster.wait_until("the failure is audited", recorded).await;
 }
 
 #[tokio::test]

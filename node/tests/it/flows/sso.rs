@@ -24,7 +24,7 @@ async fn same_user_keeps_session_and_another_user_replaces_it() {
     assert_eq!(
         created(cluster.audit_actions(0)),
         1,
-        "one session for one person"
+        "only one session is created"
     );
     let old = browser.cookies.clone();
 
@@ -45,7 +45,7 @@ async fn same_user_keeps_session_and_another_user_replaces_it() {
     let page = before.get(router, "/cas/login").await;
     assert!(
         page.body.contains("name=\"password\""),
-        "the replaced session is over"
+        "the replaced session has ended"
     );
     let actions = cluster.audit_actions(0);
     assert!(actions.contains(&"TICKET_GRANTING_TICKET_DESTROYED".to_owned()));
@@ -84,7 +84,10 @@ async fn forced_authentication_starts_new_session() {
         let mut old = Browser::new();
         old.cookies = before;
         let page = old.get(router, "/cas/login").await;
-        assert!(page.body.contains("name=\"password\""), "replaced");
+        assert!(
+            page.body.contains("name=\"password\""),
+            "the old session was replaced"
+        );
     }
 }
 
@@ -112,7 +115,7 @@ async fn audit_log_has_users_addresses_and_masked_tickets() {
     let validated = find("SERVICE_TICKET_VALIDATED");
     assert_eq!(
         validated["clientIpAddress"], "192.0.2.80",
-        "no header of a stranger"
+        "headers from untrusted clients are ignored"
     );
     let text = serde_json::to_string(&events).unwrap();
     assert!(!text.contains(&ticket) && text.contains("*****"), "{text}");

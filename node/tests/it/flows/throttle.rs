@@ -121,7 +121,10 @@ async fn in_flight_attempts_count_toward_user_limit() {
     assert!(throttle.begin_login_attempt("joe", ip("192.0.2.7")).is_ok());
     let [first, second, third] = in_flight;
     first.record_failure().await;
-    assert!(admit().is_err(), "two are under way and one has failed");
+    assert!(
+        admit().is_err(),
+        "one failure and two attempts in flight reach the limit"
+    );
     drop(second);
     drop(third);
     assert!(admit().is_ok());
@@ -167,13 +170,13 @@ async fn in_flight_attempts_count_toward_address_limit() {
         attempt.record_failure().await;
     }
     cluster
-        .wait_until("the pause is over", || admit("d").is_ok())
+        .wait_until("the delay has elapsed", || admit("d").is_ok())
         .await;
     let attempt = admit("d").unwrap();
     assert_eq!(
         admit("e").unwrap_err().scope,
         ThrottleScope::Address,
-        "after a pause one at a time"
+        "after the delay, only one attempt is allowed at a time"
     );
     drop(attempt);
     assert!(admit("e").is_ok());
@@ -206,7 +209,7 @@ async fn operator_sees_only_existing_names_and_clears_counters() {
     assert_eq!(actual.len(), 3);
     assert!(!format!("{all:?}").contains("typed"));
     let by_name = throttle.list_counters(&filter(Some("a-password-typed-here"), None, false));
-    assert_eq!(by_name.len(), 1, "who asks for a name knows it");
+    assert_eq!(by_name.len(), 1, "a search by name finds the entry");
     assert!(
         throttle
             .list_counters(&filter(None, Some("192.0.2.8"), false))
@@ -260,12 +263,12 @@ async fn wrong_codes_are_counted_across_nodes() {
     }
     let is_refused = || throttles[2].begin_code_attempt("CasUser").is_err();
     cluster
-        .wait_until("the third node knows it", is_refused)
+        .wait_until("the third node throttles the user", is_refused)
         .await;
     assert!(throttles[2].begin_login_attempt("casuser", None).is_ok());
     throttles[0].reset_code_failures("casuser").await;
     cluster
-        .wait_until("a pause has ended", || !is_refused())
+        .wait_until("the throttle is lifted", || !is_refused())
         .await;
 }
 

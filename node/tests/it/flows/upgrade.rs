@@ -38,7 +38,9 @@ async fn gossip_wire_versions(cluster: &TestCluster, wire: [u16; 2]) {
     cluster.nodes[0].inject.send(gossip).await.unwrap();
     let store = cluster.nodes[0].handle.store();
     cluster
-        .wait_until("it is told", || store.upgrade() != UpgradeState::None)
+        .wait_until("the node has processed the gossip", || {
+            store.upgrade() != UpgradeState::None
+        })
         .await;
 }
 

@@ -265,7 +265,7 @@ async fn edit_keeps_tokens_and_disabled_client_is_refused() {
             .by_kind(GENERATIONS)
             .any(|version| version.content().unwrap().contains("\"300\""))
     };
-    wait_until("all nodes store the end", || {
+    wait_until("all nodes have stored the revocation", || {
         fixture.nodes().iter().all(has_revocation)
     })
     .await;

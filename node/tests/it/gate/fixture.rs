@@ -37,7 +37,7 @@ pub(super) enum TestService {
     Staff,
     /// Requires MFA.
     Mfa,
-    /// Requires MFA of the group `finance`.
+    /// Requires MFA for members of the group `finance`.
     Finance,
 }
 
@@ -262,7 +262,10 @@ impl GateFixture {
         )
         .await;
         let can_sign = |node: &TestNode| node.saml.health(now()).certificate_expires_at.is_some();
-        wait_until("all nodes sign", || self.nodes().iter().all(can_sign)).await;
+        wait_until("all nodes have the signing key", || {
+            self.nodes().iter().all(can_sign)
+        })
+        .await;
     }
 
     pub(super) fn nodes(&self) -> &[TestNode] {

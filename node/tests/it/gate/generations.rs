@@ -1,5 +1,5 @@
-//! Tests that disabling a service revokes its tokens (rule 7), even if ticket times differ or a
-//! node misses a version.
+//! Tests that disabling a service revokes its tokens (rule 7 in `docs/security/rules.md`), even if
+//! ticket times differ or a node misses a version.
 
 use castor_cluster::documents::{
     DocumentChange, DocumentRestore, Precondition, SERVICE, list_revocations,
@@ -140,7 +140,10 @@ async fn enabling_revokes_tokens_issued_while_disabled() {
         .latest(&id)
         .unwrap()
         .revokes_until();
-    assert!(until >= Some(issued_at), "it must outlast the history");
+    assert!(
+        until >= Some(issued_at),
+        "the latest version must carry the revocation"
+    );
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use crate::util::{Browser, ClusterOptions, TestCluster, TestResponse};
 const PORTAL: &str = "https://portal.example.edu/";
 const LOGIN: &str = "/cas/login?service=https://portal.example.edu/";
 const CREDENTIALS: [(&str, &str); 2] = [("username", "casuser"), ("password", "Mellon")];
-/// Needs MFA, except of users with `trusted=yes`.
+/// Requires MFA, except for users with `trusted=yes`.
 const VAULT: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 10, "name": "Vault",
     "serviceId": "^https://vault\\.example\\.edu/.*",
     "multifactorPolicy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceMultifactorPolicy",
@@ -141,11 +141,7 @@ async fn hook_adds_attributes_but_cannot_change_user_mfa_or_role() {
         .await;
     assert!(vault.body.contains("name=\"attempt\""), "{vault:?}");
     let requests = hook.requests();
-    assert_eq!(
-        requests.len(),
-        1,
-        "neither validation nor another service calls it"
-    );
+    assert_eq!(requests.len(), 1, "the hook is called only at login");
     assert_eq!(requests[0]["user"]["name"], "casuser");
     assert_eq!(requests[0]["service"]["id"], 11);
     assert_eq!(requests[0]["authentication"]["method"], "password");
@@ -197,7 +193,7 @@ async fn oversized_or_late_response_denies_unless_hook_is_optional() {
             .await
             .ticket()
             .is_some(),
-        "a session does not need it"
+        "existing sessions work while the hook is down"
     );
     assert!(cluster.audit_text(0).contains("the login hook has failed"));
 
@@ -417,7 +413,7 @@ async fn hook_can_deny_each_output_after_login() {
                 .iter()
                 .all(|node| node.tickets.all_support_format(HOOK_FEATURE) == is_known)
         };
-        wait_until("the nodes know each other's release", has_propagated).await;
+        wait_until("the supported formats have propagated", has_propagated).await;
         let mut user = fixture
             .log_in(
                 &format!("known{is_known}"),

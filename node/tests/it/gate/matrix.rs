@@ -1,5 +1,5 @@
-//! Has one test per rule. Each tries every applicable cell, a pair of login method and output, and
-//! lists those that fail.
+//! One test for each rule in `docs/security/rules.md`. Each tries every applicable cell, a pair of
+//! login method and output, and lists those that fail.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Tests every rule of the gate for every login method and output, on three nodes with a real LDAP
-//! server.
+//! Tests every rule of the gate (`docs/security/rules.md`) for every login method and output, on
+//! three nodes with a real LDAP server.
 //!
 //! `table` defines which combinations apply, and `matrix` tests them. `cases` has the tests that do
 //! not depend on the login method.

@@ -272,7 +272,7 @@ impl GateFixture {
                 _ => return (path, response),
             }
         }
-        panic!("the redirects do not end: {path}");
+        panic!("redirect loop at {path}");
     }
 
     async fn request_ticket(&self, user: &mut TestUser, url: &str) -> Option<String> {

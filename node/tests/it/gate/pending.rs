@@ -208,7 +208,7 @@ async fn sealed_login_stays_revoked_after_cluster_restart() {
         .await;
     // With Duo available, the pending login would be stored instead of sealed.
     fixture.configure(|config| config.factors.duo.host = None);
-    wait_until("logins are sealed", || {
+    wait_until("all nodes support sealed logins", || {
         fixture
             .nodes()
             .iter()
@@ -254,7 +254,7 @@ async fn pending_logins_are_limited_per_user() {
     fixture.send_form(&mut user, "interrupt", &[]).await;
     assert!(
         user.page.as_ref().unwrap().body.contains("Be kind"),
-        "an evicted page starts again"
+        "an evicted login shows the terms again"
     );
     for _ in fixture.nodes() {
         user.page = pages.pop();
@@ -269,7 +269,7 @@ async fn pending_logins_are_limited_per_user() {
             .nodes()
             .iter()
             .all(|node| node.sso.audit.refusals().is_empty()),
-        "an interrupt is no refusal"
+        "an interrupt is not audited as a refusal"
     );
 }
 

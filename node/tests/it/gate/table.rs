@@ -1,5 +1,5 @@
-//! Defines which rule applies to which login method and output. The matches have no wildcards, so a
-//! new variant does not compile until its cells are defined.
+//! Defines which rule of `docs/security/rules.md` applies to which login method and output. The
+//! matches have no wildcards, so a new variant does not compile until its cells are defined.
 
 use std::fmt::Write as _;
 
@@ -297,6 +297,9 @@ fn manual_lists_every_exception() {
     if std::env::var_os("CASTOR_BLESS").is_some() {
         std::fs::write(RULES_PAGE, &expected).unwrap();
     } else {
-        assert!(page == expected, "CASTOR_BLESS=1 writes:\n{table}");
+        assert!(
+            page == expected,
+            "the page is out of date; run with CASTOR_BLESS=1 to write:\n{table}"
+        );
     }
 }

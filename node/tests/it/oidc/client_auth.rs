@@ -88,7 +88,7 @@ async fn wait_for_quorum(fixture: &OidcFixture) {
         }
     };
     let quorum = tokio::time::timeout(Duration::from_secs(30), quorum).await;
-    quorum.expect("they decide after some time");
+    quorum.expect("the nodes reach a quorum");
 }
 
 #[tokio::test]

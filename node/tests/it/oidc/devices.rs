@@ -70,7 +70,7 @@ impl OidcFixture {
             let response = self.post(node, user, VERIFICATION_PAGE, &fields).await;
             (response.status != StatusCode::SERVICE_UNAVAILABLE).then_some(response)
         };
-        eventually("the nodes decide", submit).await
+        eventually("the nodes reach a decision", submit).await
     }
 }
 
@@ -256,7 +256,7 @@ async fn device_grant_must_be_enabled_and_code_expires() {
     let has_expired = || tickets.now() >= end;
     fixture
         .cluster
-        .wait_until("the code is too old", has_expired)
+        .wait_until("the device code has expired", has_expired)
         .await;
     assert_oauth_error(
         &fixture.poll_token(0, &authorization).await,

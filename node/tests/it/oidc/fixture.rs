@@ -248,7 +248,7 @@ impl OidcFixture {
             let keys = browser.get(self.router(node), "/cas/oidc/jwks").await;
             keys.body.contains("\"test\"").then_some(())
         };
-        eventually("the node has a key", has_key).await;
+        eventually("the node publishes the signing key", has_key).await;
     }
 
     pub(super) fn router(&self, node: usize) -> &Router {

@@ -207,7 +207,7 @@ async fn initiating_client_receives_logout_token() {
     let tokens = || listener.posted_values("logout_token");
     fixture
         .cluster
-        .wait_until("a token", || tokens().len() == 1)
+        .wait_until("the logout token has arrived", || tokens().len() == 1)
         .await;
     let token = &tokens()[0];
     let claims = verify(token, JwtKind::LogoutToken, &keys).unwrap();
@@ -235,7 +235,7 @@ async fn initiating_client_receives_logout_token() {
     fixture.confirm_logout(&mut browser, &page).await;
     fixture
         .cluster
-        .wait_until("tokens", || tokens().len() >= 3)
+        .wait_until("all logout tokens have arrived", || tokens().len() >= 3)
         .await;
 }
 

@@ -30,7 +30,11 @@ async fn admin_api_matches_discovery_document() {
 
     let (_, notes) = admin_get(&fixture, "oidc/client?id=notes").await;
     assert_eq!(notes["redirect_uris"], json!([NOTES.redirect_uri]));
-    assert_eq!(notes["client_secret"], Value::Null, "only the file has it");
+    assert_eq!(
+        notes["client_secret"],
+        Value::Null,
+        "a secret from a definition file is not returned"
+    );
     let (code, response) = admin_get(&fixture, "oidc/client?id=note").await;
     assert_eq!(code, 404);
     let message = response["error"].as_str().unwrap();

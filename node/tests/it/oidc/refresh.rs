@@ -28,7 +28,7 @@ impl OidcFixture {
         let end = tickets.now() + RETRY_WINDOW_MS + 50;
         let is_over = || tickets.now() > end;
         self.cluster
-            .wait_until("the end of the pause", is_over)
+            .wait_until("the retry window has passed", is_over)
             .await;
     }
 }

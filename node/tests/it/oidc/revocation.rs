@@ -84,7 +84,7 @@ async fn concurrent_redemptions_have_at_most_one_winner() {
 }
 
 #[tokio::test]
-#[ignore = "takes long; make clients runs it"]
+#[ignore = "slow; run by `make clients`"]
 async fn thousand_code_races_have_at_most_one_winner() {
     race_for_codes(1_000).await;
 }

@@ -53,7 +53,7 @@ async fn guesses_are_throttled_per_address_and_client() {
     };
     fixture
         .cluster
-        .wait_until("failures are heard of", is_replicated)
+        .wait_until("the failures are replicated", is_replicated)
         .await;
     for node in 0..2 {
         for secret in ["wrong", ROBOT.secret] {

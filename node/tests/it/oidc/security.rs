@@ -70,7 +70,10 @@ async fn unregistered_redirect_uri_is_never_used() {
             authorize_url(NOTES, &[("redirect_uri", other_case)]),
         ),
         ("query", authorize_url(NOTES, &[("redirect_uri", &longer)])),
-        ("no address", authorize_url(NOTES, &[("redirect_uri", "")])),
+        (
+            "no redirect URI",
+            authorize_url(NOTES, &[("redirect_uri", "")]),
+        ),
         (
             "unknown client",
             authorize_url(NOTES, &[("client_id", "nobody")]),
@@ -80,7 +83,7 @@ async fn unregistered_redirect_uri_is_never_used() {
             authorize_url(NOTES, &[("client_id", "wiki")]),
         ),
         (
-            "two addresses",
+            "two redirect URIs",
             format!(
                 "{}&redirect_uri=https://evil.example/",
                 authorize_url(NOTES, &[])

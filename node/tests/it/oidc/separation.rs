@@ -48,7 +48,7 @@ struct SourcedAccount {
 #[derive(Debug)]
 struct AccountPair {
     difference: NameDifference,
-    /// Is an administrator, and is the first to consent and to enroll.
+    /// The administrator, who is the first to consent and to enroll.
     owner: SourcedAccount,
     other: SourcedAccount,
 }
@@ -116,7 +116,7 @@ async fn check_sessions_and_roles(node: &TestNode, pair: &AccountPair) {
         assert!(page.body.contains("Authenticator apps"), "{page:?}");
         assert!(
             !page.body.contains("name=\"session\""),
-            "it lists a second session"
+            "the page lists the other account's session"
         );
     }
     assert_eq!(pair.other.admin_action(node, "sessions/end").await, 200);
@@ -186,7 +186,7 @@ async fn check_factors(node: &TestNode, pair: &AccountPair) {
     let next_code = pair.owner.enroll(node).await;
 
     if pair.difference == NameDifference::Case {
-        // Both names have the same key in the store of factors.
+        // Both names have the same key in the MFA store.
         for path in [VAULT_LOGIN, ACCOUNT, CONSOLE] {
             let (_, at_login) = pair.other.log_in(node, path).await;
             for page in [at_login, follow_redirects(&mut earlier, node, path).await] {
@@ -245,7 +245,7 @@ async fn imported_factors_bind_to_first_rest_user() {
 
     fixture
         .cluster
-        .wait_until("the name is confirmed", || {
+        .wait_until("the record is bound to its user", || {
             factors.load_record(&name).unwrap().is_self_enrolled
         })
         .await;
@@ -304,7 +304,7 @@ impl SourcedAccount {
             .body
             .split("<form")
             .find(|form| form.contains("value=\"proceed\""));
-        let form = form.unwrap_or_else(|| panic!("{self:?} is not asked: {page:?}"));
+        let form = form.unwrap_or_else(|| panic!("{self:?} got no consent page: {page:?}"));
         let action = between(form, "action=\"", "\"")
             .unwrap()
             .replace("&amp;", "&");

@@ -1,4 +1,5 @@
-//! 2.1 `/login` as credential requestor, 2.2 `/login` as credential acceptor.
+//! Tests sections 2.1 and 2.2 of the CAS protocol specification: `/login` as credential requestor
+//! and acceptor.
 
 use super::{SERVICE, assert_summary, summarize};
 use crate::util::{Browser, TestCluster};
@@ -45,12 +46,12 @@ async fn section_2_1_1_parameters_without_a_session() {
         ),
         ("method", format!("{service}&method=POST"), "200 form"),
         (
-            "one that nobody knows",
+            "unknown parameters",
             format!("{service}&theme=x&lang=y"),
             "200 form",
         ),
         (
-            "names have a case",
+            "parameter names are case-sensitive",
             format!("{service}&GATEWAY=true"),
             "200 form",
         ),
@@ -71,12 +72,12 @@ async fn section_2_1_5_single_sign_on() {
         ("no service", "/login".to_owned(), "200 page"),
         ("service", service.clone(), redirect.as_str()),
         (
-            "a query and a fragment of its own",
+            "service with query and fragment",
             "/login?service=https%3A%2F%2Fportal.example.edu%2Fhome%3Fa%3D1%26b%23top".to_owned(),
             "302 to https://portal.example.edu/home?a=1&b&ticket=ST#top",
         ),
         (
-            "the session of the application in its path",
+            "service with jsessionid",
             "/login?service=https%3A%2F%2Fportal.example.edu%2Fhome%3Bjsessionid%3DAB%3Fa"
                 .to_owned(),
             "302 to https://portal.example.edu/home;jsessionid=AB?a&ticket=ST",
@@ -108,12 +109,12 @@ async fn section_2_1_5_single_sign_on() {
             "200 form with the ticket",
         ),
         (
-            "method, whatever the case",
+            "method in lowercase",
             format!("{service}&method=post"),
             "200 form with the ticket",
         ),
         (
-            "method that nobody knows",
+            "unknown method",
             format!("{service}&method=PIGEON"),
             redirect.as_str(),
         ),

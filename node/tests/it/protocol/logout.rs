@@ -1,4 +1,4 @@
-//! 2.3 `/logout`.
+//! Tests section 2.3 of the CAS protocol specification: `/logout`.
 
 use super::{SERVICE, assert_summary};
 use crate::util::{Browser, ClusterOptions, TestCluster};
@@ -19,7 +19,7 @@ async fn section_2_3_1_parameters() {
     let unregistered = "/logout?service=https://nowhere.example/";
     let disabled = "/logout?service=https://closed.example.edu/";
     for (row, cluster, path, expected) in [
-        ("nothing", &default, "/logout", "200 page"),
+        ("no parameters", &default, "/logout", "200 page"),
         (
             "service, not followed by default",
             &default,
@@ -27,7 +27,7 @@ async fn section_2_3_1_parameters() {
             "200 page",
         ),
         (
-            "url, of CAS 2, is never followed",
+            "the CAS 2 url parameter is ignored",
             &following,
             &url,
             "200 page",
@@ -46,7 +46,7 @@ async fn section_2_3_1_parameters() {
         ),
         ("service, disabled", &following, disabled, "200 page"),
         (
-            "service, no URL",
+            "service, invalid URL",
             &following,
             "/logout?service=javascript:alert(1)",
             "200 page",

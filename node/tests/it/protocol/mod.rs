@@ -66,7 +66,7 @@ fn strip_ticket_ids(text: &str) -> String {
     id.replace_all(text, "$1").into_owned()
 }
 
-/// Requests a path under `/cas` and compares the summary. A failure names the row.
+/// Requests a path under `/cas` and compares the summary. `case` labels a failure.
 async fn assert_summary(
     cluster: &TestCluster,
     browser: &mut Browser,

@@ -1,4 +1,4 @@
-//! 2.5.4 the proxy callback, 2.7 `/proxy`.
+//! Tests sections 2.5.4 and 2.7 of the CAS protocol specification: the proxy callback and `/proxy`.
 
 use super::{BACK_END, SERVICE, between, encode, start_fixture, summarize};
 use crate::util::PgtCallback;
@@ -31,7 +31,7 @@ async fn section_2_5_4_proxy_callback() {
         assert_eq!(
             callback.requests().len(),
             1,
-            "once, and no redirect followed: {status}"
+            "the callback is called once, and redirects are not followed: {status}"
         );
     }
 }
@@ -44,16 +44,16 @@ async fn section_2_7_proxy() {
     let target = format!("targetService={BACK_END}");
     for (row, query, expected) in [
         (
-            "a good request",
+            "a valid request",
             format!("pgt={pgt}&{target}"),
             "200 ticket PT",
         ),
         (
-            "again: it is not used up",
+            "the PGT is reusable",
             format!("pgt={pgt}&{target}"),
             "200 ticket PT",
         ),
-        ("nothing", String::new(), "200 INVALID_REQUEST"),
+        ("no parameters", String::new(), "200 INVALID_REQUEST"),
         ("no target", format!("pgt={pgt}"), "200 INVALID_REQUEST"),
         ("no ticket", target.clone(), "200 INVALID_REQUEST"),
         (

@@ -1,4 +1,5 @@
-//! 4.2 `/samlValidate`: the requests of existing clients.
+//! Tests section 4.2 of the CAS protocol specification, `/samlValidate`, with the requests of
+//! existing clients.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -29,13 +30,13 @@ async fn section_4_2_equivalent_request_serializations() {
             ),
         ),
         (
-            "no time of issue",
+            "no IssueInstant",
             format!(
                 "<SOAP-ENV:Envelope xmlns:SOAP-ENV=\"{SOAP}\"><SOAP-ENV:Header/><SOAP-ENV:Body><samlp:Request xmlns:samlp=\"{SAMLP}\" {head}><samlp:AssertionArtifact>TICKET</samlp:AssertionArtifact></samlp:Request></SOAP-ENV:Body></SOAP-ENV:Envelope>"
             ),
         ),
         (
-            "a comment first, namespaces without prefixes, blanks around the ticket",
+            "a comment first, namespaces without prefixes, whitespace around the ticket",
             format!(
                 "<!-- by a client -->\n<Envelope xmlns=\"{SOAP}\">\n  <Body>\n    <Request xmlns=\"{SAMLP}\" {head} {time}>\n      <AssertionArtifact>\n        TICKET\n      </AssertionArtifact>\n    </Request>\n  </Body>\n</Envelope>"
             ),

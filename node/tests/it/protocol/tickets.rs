@@ -1,4 +1,5 @@
-//! Section 3: the format of tickets, and where they are accepted.
+//! Tests section 3 of the CAS protocol specification: the format of tickets, and where they are
+//! accepted.
 
 use super::{BACK_END, SERVICE, start_fixture, summarize};
 use crate::util::{Browser, TestCluster};
@@ -20,7 +21,7 @@ async fn section_3_7_characters_and_lengths() {
             .all(|b| b.is_ascii_alphanumeric() || b == b'-');
         assert!(
             is_url_safe,
-            "no escape is needed, nor an underscore known: {ticket}"
+            "only letters, digits and hyphens are allowed: {ticket}"
         );
         assert!((40..=64).contains(&ticket.len()), "{ticket}");
     }
@@ -29,7 +30,7 @@ async fn section_3_7_characters_and_lengths() {
     assert_ne!(
         random(&pgt),
         random(&iou),
-        "3.4: one does not tell the other"
+        "3.4: the PGT must not be derivable from the PGTIOU"
     );
 }
 
@@ -37,7 +38,7 @@ async fn section_3_7_characters_and_lengths() {
 async fn section_3_1_1_and_3_2_1_only_one_validation_attempt() {
     let mut fixture = start_fixture().await;
     for (row, first_attempt) in [
-        ("a good validation", "service=S"),
+        ("a successful validation", "service=S"),
         ("another service", "service=https://nowhere.example/"),
         ("renew, not met", "service=S&renew=true"),
         (
@@ -74,7 +75,10 @@ async fn section_3_6_ticket_granting_cookie() {
         !cookie.contains("Max-Age") && !cookie.contains("Expires"),
         "{cookie}"
     );
-    assert!(!cookie.contains("TGT-"), "nobody reads the ticket in it");
+    assert!(
+        !cookie.contains("TGT-"),
+        "the cookie must not expose the TGT"
+    );
     let logout = browser.get(router, "/cas/logout").await;
     assert!(logout.tgc().unwrap().starts_with("TGC=; Max-Age=0;"));
 }

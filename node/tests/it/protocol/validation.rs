@@ -1,4 +1,5 @@
-//! 2.4 `/validate`, 2.5 `/serviceValidate`, 2.6 `/proxyValidate`, 2.8 and 2.9 the same below `/p3`.
+//! Tests sections 2.4 to 2.6, 2.8 and 2.9 of the CAS protocol specification: `/validate`,
+//! `/serviceValidate`, `/proxyValidate` and the `/p3` variants.
 
 use super::{BACK_END, CasFixture, SERVICE, start_fixture, summarize};
 
@@ -30,7 +31,7 @@ async fn ticket_id(fixture: &mut CasFixture, ticket: TestTicket) -> String {
 /// tickets, and at those that also accept proxy tickets.
 const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
     (
-        "a good ticket",
+        "a valid ticket",
         TestTicket::Sso,
         "service=S&ticket=T",
         ["user casuser"; 2],
@@ -78,7 +79,7 @@ const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
         ["user casuser"; 2],
     ),
     (
-        "nothing",
+        "no parameters",
         TestTicket::Literal(""),
         "",
         ["INVALID_REQUEST"; 2],
@@ -108,19 +109,19 @@ const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
         ["INVALID_REQUEST"; 2],
     ),
     (
-        "names have a case",
+        "parameter names are case-sensitive",
         TestTicket::Sso,
         "Service=S&ticket=T",
         ["INVALID_REQUEST"; 2],
     ),
     (
-        "a ticket that never was",
+        "an unknown ticket",
         TestTicket::Literal("ST-1-abc"),
         "service=S&ticket=T",
         ["INVALID_TICKET"; 2],
     ),
     (
-        "no ticket at all",
+        "a malformed ticket",
         TestTicket::Literal("%00%ED%95%9C%22"),
         "service=S&ticket=T",
         ["INVALID_TICKET"; 2],
@@ -144,7 +145,7 @@ const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
         ["INVALID_SERVICE"; 2],
     ),
     (
-        "another case, and encoded",
+        "service in different case and percent-encoded",
         TestTicket::Sso,
         "service=HTTPS%3a%2f%2fPortal.example.edu%2FHOME&ticket=T",
         ["user casuser"; 2],
@@ -156,7 +157,7 @@ const ROWS: [(&str, TestTicket, &str, [&str; 2]); 24] = [
         ["user casuser"; 2],
     ),
     (
-        "a parameter that nobody knows",
+        "an unknown parameter",
         TestTicket::Sso,
         "service=S&ticket=T&x=y",
         ["user casuser"; 2],

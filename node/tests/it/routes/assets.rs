@@ -1,4 +1,4 @@
-//! `/assets/{name}` and unknown paths.
+//! Tests `/assets/{name}` and unknown paths.
 
 use crate::util::{Browser, TestCluster};
 

@@ -1,4 +1,4 @@
-//! `GET /login`.
+//! Tests `GET /login`.
 
 use castor_proto::ticket::{TicketBody, TicketKind};
 
@@ -368,7 +368,10 @@ async fn pinned_cookie_requires_same_address_or_user_agent() {
             response.body.contains("name=\"password\""),
             "{key}: {response:?}"
         );
-        assert!(attacker.cookies.contains_key("TGC"), "it may be good again");
+        assert!(
+            attacker.cookies.contains_key("TGC"),
+            "the cookie is kept, because it may become valid again"
+        );
         let original = browser.get(&b.router, path).await;
         assert!(original.ticket().is_some(), "{key}");
     }

@@ -1,4 +1,4 @@
-//! `POST /login`.
+//! Tests `POST /login`.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -117,7 +117,7 @@ async fn invalid_credentials_return_401_with_uniform_message() {
         .audit_events(0)
         .into_iter()
         .partition(|e| e["action"] == "AUTHENTICATION_EVENT_TRIGGERED");
-    assert_eq!(triggered.len(), 5, "before each verdict");
+    assert_eq!(triggered.len(), 5, "one event for each attempt");
     let failed = failed
         .iter()
         .filter(|e| e["action"] == "AUTHENTICATION_FAILED");

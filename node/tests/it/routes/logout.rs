@@ -1,4 +1,4 @@
-//! `/logout`.
+//! Tests `/logout`.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -26,7 +26,7 @@ async fn logout_ends_session_and_outstanding_tickets() {
     let page = attacker.get(router, login).await;
     assert!(
         page.body.contains("name=\"password\""),
-        "the old cookie is worth nothing"
+        "the old cookie is invalid"
     );
     let validation =
         format!("/cas/serviceValidate?service=https://portal.example.edu/&ticket={ticket}");
@@ -108,13 +108,19 @@ async fn pinned_cookie_logs_out_from_any_address() {
         assert!(form.body.contains("name=\"password\""), "{form:?}");
         let mut response = roaming.get(router, "/cas/logout").await;
         if confirm == "true" {
-            assert!(!response.body.contains("You are signed out"), "asked first");
+            assert!(
+                !response.body.contains("You are signed out"),
+                "confirmation is required"
+            );
             response = roaming.post(router, "/cas/logout", &[]).await;
         }
         assert!(response.body.contains("You are signed out"), "{response:?}");
         assert!(roaming.cookies.is_empty());
         let page = home.get(router, login).await;
-        assert!(page.body.contains("name=\"password\""), "it has ended");
+        assert!(
+            page.body.contains("name=\"password\""),
+            "the session has ended"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! One file per endpoint.
+//! Tests the CAS endpoints, with one file for each.
 
 mod assets;
 mod login;

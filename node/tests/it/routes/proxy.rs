@@ -1,5 +1,5 @@
-//! `pgtUrl`, `/proxy`, `/proxyValidate`, `/p3/proxyValidate` (sections 2.5.4, 2.6 and 2.7 of the
-//! specification).
+//! Tests `pgtUrl`, `/proxy`, `/proxyValidate` and `/p3/proxyValidate` (sections 2.5.4, 2.6 and 2.7
+//! of the specification).
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ async fn obtain_pgt(
     assert!(pgt.starts_with("PGT-") && pgt.len() <= 64, "{pgt}");
     assert!(
         !response.body.contains(&pgt),
-        "the id goes to the callback only"
+        "only the callback receives the PGT"
     );
     pgt
 }
@@ -134,7 +134,7 @@ async fn callback_times_out_before_reverse_proxy_retries() {
     let callback = format!("https://localhost:{}/pgt", receiver.port);
     let path = format!("/serviceValidate?service={SERVICE}&ticket={ticket}&pgtUrl={callback}");
     let response = tokio::time::timeout(Duration::from_secs(3), send_get(&cluster, 0, &path)).await;
-    let response = response.expect("an answer while the proxy still waits");
+    let response = response.expect("a response before the reverse proxy times out");
     assert!(
         response.body.contains("INVALID_PROXY_CALLBACK"),
         "{response:?}"
@@ -150,7 +150,7 @@ async fn callback_times_out_before_reverse_proxy_retries() {
     .await;
     assert!(
         response.body.contains("INVALID_TICKET"),
-        "taken back: {response:?}"
+        "revoked: {response:?}"
     );
 }
 
@@ -230,11 +230,14 @@ async fn failed_callback_fails_validation_and_consumes_ticket() {
             response.body
         );
         let response = send_get(&cluster, 0, &path).await;
-        assert!(response.body.contains("INVALID_TICKET"), "it is used up");
+        assert!(
+            response.body.contains("INVALID_TICKET"),
+            "the ticket is consumed"
+        );
     }
     assert!(
         untrusted.requests().is_empty(),
-        "nothing was said to a stranger"
+        "the untrusted callback must receive no request"
     );
     // The callback responded with 500, so the PGT that it received is invalid.
     let pgt = trusted.parameter("pgtId");
@@ -302,7 +305,7 @@ async fn proxy_ticket_is_accepted_only_by_proxy_validate() {
     let response = send_get(&cluster, 0, &path).await;
     assert!(
         response.body.contains("INVALID_TICKET"),
-        "nobody typed a password"
+        "a proxy ticket cannot satisfy renew"
     );
 }
 
@@ -425,7 +428,7 @@ async fn deleting_or_disabling_service_revokes_its_pgts() {
     let response = send_get(&cluster, 0, &path).await;
     assert!(
         element(&response.body, "proxyTicket").is_none(),
-        "it stays ended"
+        "the PGT stays revoked"
     );
     let pgt = obtain_pgt(&cluster, &receiver, &mut user).await;
     let response = send_get(
@@ -468,7 +471,7 @@ async fn ambiguous_callback_url_is_not_called() {
         let replay = send_get(&cluster, 0, &path).await;
         assert!(
             replay.body.contains("INVALID_TICKET"),
-            "used up: {replay:?}"
+            "the ticket is consumed: {replay:?}"
         );
     }
     let events = cluster.audit_events(0);

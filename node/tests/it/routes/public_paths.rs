@@ -152,6 +152,9 @@ async fn manual_lists_every_public_path() {
     if std::env::var_os("CASTOR_BLESS").is_some() {
         std::fs::write(PAGE, &expected).unwrap();
     } else {
-        assert!(page == expected, "CASTOR_BLESS=1 writes:\n{table}");
+        assert!(
+            page == expected,
+            "the page is out of date; run with CASTOR_BLESS=1 to write:\n{table}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/tickets` and `/v1/users`.
+//! Tests the REST protocol: `/v1/tickets` and `/v1/users`.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -110,7 +110,9 @@ async fn deleting_session_triggers_back_channel_logout() {
             .audit_actions(0)
             .contains(&"LOGOUT_SUCCESS".to_owned())
     };
-    cluster.wait_until("the record has it", is_audited).await;
+    cluster
+        .wait_until("the logout is audited", is_audited)
+        .await;
     let requests = app.requests();
     assert_eq!(requests.len(), 1);
     assert_eq!(element_text(&requests[0], "samlp:SessionIndex"), tickets[0]);
@@ -208,7 +210,7 @@ async fn errors_map_to_status_codes() {
         );
         assert!(
             !response.body.contains(&tgt),
-            "{path}: a credential is not repeated"
+            "{path}: the response must not echo the TGT"
         );
     }
     let refused = post(&cluster, 0, "/v1/tickets", &wrong).await;

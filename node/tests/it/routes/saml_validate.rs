@@ -1,4 +1,4 @@
-//! `/samlValidate` (SAML 1.1).
+//! Tests `/samlValidate` (SAML 1.1).
 
 use axum::body::Body;
 use axum::http::Method;
@@ -125,7 +125,10 @@ async fn errors_are_returned_as_saml_status() {
         assert!(denied, "{query}: {}", response.body);
         assert!(!response.body.contains("<script>"));
         let (_, message) = response.body.split_once("<saml1p:StatusMessage>").unwrap();
-        assert!(!message.starts_with('<'), "a refusal says why");
+        assert!(
+            !message.starts_with('<'),
+            "the status message must not be empty"
+        );
     }
     // Every request is audited, even a malformed one.
     let actions = cluster.audit_actions(0);

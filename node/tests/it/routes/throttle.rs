@@ -59,7 +59,7 @@ async fn wait_for_failures(cluster: &TestCluster, node: usize, failures: u64) {
         all.values().map(|tally| tally.failures).sum::<u64>()
     };
     cluster
-        .wait_until("failures are heard of", || total() == failures)
+        .wait_until("the failures are replicated", || total() == failures)
         .await;
 }
 
@@ -81,7 +81,10 @@ async fn failures_add_up_across_nodes() {
         wait_for_failures(&cluster, node, 6).await;
         for password in ["wrong", "Mellon"] {
             let response = form_login(&cluster, node, CLIENT_ADDRESS, "casuser", password).await;
-            assert_eq!(response.status, 423, "node {node}: also the right password");
+            assert_eq!(
+                response.status, 423,
+                "node {node}: even the correct password is throttled"
+            );
             assert!(response.tgc().is_none());
             let wait: u64 = response.header("retry-after").parse().unwrap();
             assert!((1..=5).contains(&wait), "{wait}");
@@ -193,14 +196,20 @@ async fn success_resets_user_failures_on_all_nodes() {
 async fn concurrent_attempts_cannot_exceed_user_limit() {
     let cluster = start_cluster(&[("authn.throttle.user_failures", "3")]).await;
     let checked = send_concurrent_guesses(&cluster, |_| "casuser".to_owned()).await;
-    assert!((1..=3).contains(&checked), "{checked} were judged");
+    assert!(
+        (1..=3).contains(&checked),
+        "{checked} passwords were checked"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_attempts_cannot_exceed_address_limit() {
     let cluster = start_cluster(&[("authn.throttle.address_failures", "3")]).await;
     let checked = send_concurrent_guesses(&cluster, |number| format!("name{number}")).await;
-    assert!((1..=3).contains(&checked), "{checked} were judged");
+    assert!(
+        (1..=3).contains(&checked),
+        "{checked} passwords were checked"
+    );
 }
 
 /// Tries thirty wrong passwords from one address at the same time. Returns how many of them were checked.
@@ -242,7 +251,7 @@ async fn throttle_message_is_localized() {
     );
     assert!(
         !response.execution().is_empty(),
-        "the form is there for the next attempt"
+        "the login form is shown again"
     );
 }
 

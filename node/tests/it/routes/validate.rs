@@ -1,4 +1,4 @@
-//! `/validate`, `/serviceValidate`, `/p3/serviceValidate`.
+//! Tests `/validate`, `/serviceValidate` and `/p3/serviceValidate`.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -58,7 +58,7 @@ async fn ticket_is_accepted_once_and_releases_allowed_attributes() {
         ] {
             assert!(lines.contains(&line), "{line}\n{}", response.body);
         }
-        assert!(!response.body.contains("ssn"), "not released");
+        assert!(!response.body.contains("ssn"), "ssn must not be released");
         let replay = user.validate(endpoint, &query).await;
         assert_eq!(replay.status, 200);
         assert!(
@@ -271,7 +271,7 @@ async fn validation_accepts_only_get() {
     let response = Browser::new().get(router, &path).await;
     assert!(
         response.body.contains("<cas:authenticationSuccess>"),
-        "still unused"
+        "the ticket was not consumed"
     );
 }
 

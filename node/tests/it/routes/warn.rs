@@ -62,7 +62,7 @@ async fn warn_page_is_shown_for_sso_but_not_after_password() {
     assert_eq!(
         tickets_created(cluster.audit_actions(0)),
         1,
-        "none for the page"
+        "the warn page issues no ticket"
     );
 
     let execution = page.execution();
@@ -76,7 +76,7 @@ async fn warn_page_is_shown_for_sso_but_not_after_password() {
     );
     assert!(
         is_warn_page(&browser.get(router, PORTAL).await),
-        "every time"
+        "the warn page is shown every time"
     );
     let renew = browser.get(router, &format!("{PORTAL}&renew=true")).await;
     assert!(renew.body.contains("name=\"password\"") && renew.body.contains(" checked>"));
@@ -136,7 +136,10 @@ async fn confirmation_is_bound_to_origin_and_service() {
     let faculty = browser
         .get(router, "/cas/login?service=https://faculty.example.edu/")
         .await;
-    assert_eq!(faculty.status, 403, "refused before anything is asked");
+    assert_eq!(
+        faculty.status, 403,
+        "access is checked before the warn page"
+    );
 }
 
 #[tokio::test]

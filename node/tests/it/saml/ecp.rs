@@ -105,18 +105,18 @@ async fn invalid_request_is_rejected_before_password_check() {
         ),
         ("unsigned", soap::envelope(&ecp_request(&[]).write())),
         (
-            "for browsers",
+            "browser ACS",
             modify(|request| {
                 request.acs_url = Some(ACS_URL.to_owned());
                 request.protocol_binding = None;
             }),
         ),
         (
-            "another address",
+            "unregistered ACS",
             modify(|request| request.acs_url = Some("https://evil.example/".to_owned())),
         ),
         (
-            "another server",
+            "wrong destination",
             modify(|request| {
                 request.header.destination = Some("https://evil.example/".to_owned());
             }),
@@ -127,12 +127,12 @@ async fn invalid_request_is_rejected_before_password_check() {
                 request.header.issue_instant = now() - SignedDuration::from_mins(7);
             }),
         ),
-        ("changed", valid.replace("_r1", "_r2")),
+        ("tampered", valid.replace("_r1", "_r2")),
         ("no envelope", "<a/>".to_owned()),
         ("no XML", "a".to_owned()),
         ("a doctype", format!("<!DOCTYPE a>{valid}")),
         ("two messages", format!("{head}<soap:Body><a/>{tail}")),
-        ("too much", "<a>".repeat(100_000)),
+        ("oversized", "<a>".repeat(100_000)),
     ] {
         let reply = fixture.post_ecp(&text, Some(CREDENTIALS)).await;
         assert!(reply.status.is_client_error(), "{name}: {reply:?}");

@@ -117,7 +117,7 @@ impl SamlFixture {
         let is_loaded = || node.sso.services.by_id(91).is_some();
         fixture
             .cluster
-            .wait_until("the definition counts", is_loaded)
+            .wait_until("the definition is loaded", is_loaded)
             .await;
         fixture.refresh(&[stored_idp_key()]);
         fixture
@@ -254,7 +254,7 @@ impl SamlFixture {
         assert!(elapsed < Duration::from_secs(1), "{name}: {elapsed:?}");
         assert!(
             self.cluster.audit_events(0).len() > before,
-            "{name}: no record"
+            "{name}: no audit event"
         );
     }
 }
@@ -359,7 +359,7 @@ pub(crate) fn extract_message(response: &TestResponse, kind: SamlMessageKind) ->
     let (_, rest) = response
         .body
         .split_once(&format!("name=\"{}\" value=\"", kind.parameter()))
-        .unwrap_or_else(|| panic!("no message: {response:?}"));
+        .unwrap_or_else(|| panic!("no SAML message: {response:?}"));
     let value = rest.split('"').next().unwrap();
     let value = value.replace("&#x2f;", "/").replace("&#x3d;", "=");
     let text = binding::post::decode(kind, &value, None).unwrap();

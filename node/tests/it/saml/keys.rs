@@ -62,12 +62,15 @@ async fn key_cannot_be_retired_while_active_or_referenced() {
     assert_eq!(states().await, ["active", "published"]);
     let id = |id: &str| json!({ "id": id });
     let (code, _) = post_keys(operators, "/retire", id(&first)).await;
-    assert_eq!(code, 409, "it signs");
+    assert_eq!(code, 409, "the active key cannot be retired");
     assert_eq!(post_keys(operators, "/activate", id("x")).await.0, 404);
     assert_eq!(post_keys(operators, "/activate", id(&second)).await.0, 200);
     assert_eq!(states().await, ["published", "active"]);
     let (code, response) = post_keys(operators, "/retire", id(&first)).await;
-    assert_eq!(code, 409, "a definition names it");
+    assert_eq!(
+        code, 409,
+        "a key that a definition refers to cannot be retired"
+    );
     assert!(response.to_string().contains("Wiki"), "{response}");
     assert_eq!(post_keys(operators, "/activate", id(&first)).await.0, 200);
     assert_eq!(post_keys(operators, "/retire", id(&second)).await.0, 200);

@@ -89,7 +89,7 @@ async fn forged_request_ends_no_session() {
         ("old", signed_by_sp(&old)),
         ("expired", signed_by_sp(&expired)),
         (
-            "for others",
+            "wrong destination",
             signed_by_sp(&valid.replace("sso.example.edu", "sso.example.org")),
         ),
         (
@@ -97,7 +97,7 @@ async fn forged_request_ends_no_session() {
             signed_by_sp(&valid.replace("saml2:NameID", "saml2:EncryptedID")),
         ),
         (
-            "a request to sign in",
+            "an AuthnRequest",
             signed_by_sp(request(REDIRECT_SLO).text()),
         ),
     ] {
@@ -426,10 +426,13 @@ async fn failure_to_notify_sp_is_audited() {
         event["action"] == "LOGOUT_FAILED" && event["what"].to_string().contains("Wiki")
     };
     let is_audited = || cluster.audit_events(0).iter().any(is_failure);
-    cluster.wait_until("the record has it", is_audited).await;
+    cluster
+        .wait_until("the failure is audited", is_audited)
+        .await;
 }
 
-/// The SOAP endpoint is on loopback, which nodes do not call on the basis of metadata.
+/// The SOAP endpoint is on loopback, and nodes do not call private addresses that come from
+/// metadata.
 #[tokio::test]
 async fn front_channel_is_used_if_soap_endpoint_is_private() {
     let application = LogoutReceiver::start().await;

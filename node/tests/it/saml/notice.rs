@@ -230,7 +230,9 @@ async fn force_authn_prompts_once_and_rejects_older_session() {
     let logged_in_at = node.handle.now();
     fixture
         .cluster
-        .wait_until("it is later", || node.handle.now() > logged_in_at)
+        .wait_until("the clock has advanced", || {
+            node.handle.now() > logged_in_at
+        })
         .await;
     let forced = AuthnRequest {
         force_authn: true,

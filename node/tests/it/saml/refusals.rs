@@ -87,11 +87,11 @@ async fn forged_requests_are_rejected() {
             EncodedMessage::Redirect(valid.replace("SigAlg=", "x=")),
         ),
         (
-            "half a signature",
+            "SigAlg without Signature",
             EncodedMessage::Redirect(valid.replace("Signature=", "x=")),
         ),
-        ("changed form", encode_post(POST_SSO, &tampered)),
-        ("unknown application", signed_redirect(unknown.text())),
+        ("tampered form", encode_post(POST_SSO, &tampered)),
+        ("unknown SP", signed_redirect(unknown.text())),
         (
             "a comment in the issuer",
             signed_redirect(&text.replace(WIKI, &format!("{WIKI}<!-- -->.evil.example"))),
@@ -181,7 +181,7 @@ async fn refusal_details_are_searchable_by_sp() {
     let operators = &fixture.cluster.nodes[0].operators;
     for (encoded, part) in cases {
         let EncodedMessage::Redirect(url) = encoded else {
-            panic!("a redirect")
+            panic!("expected a redirect")
         };
         fixture.get(&mut Browser::new(), &url).await;
         // Wait until the audit events are written.
@@ -301,20 +301,26 @@ async fn signature_wrapping_is_rejected() {
     let (reference_body, after) = after.split_once("</ds:Reference>").unwrap();
     let many = format!("<ds:Reference{reference_body}</ds:Reference>").repeat(500);
     for (name, text) in [
-        ("the signed one inside", wrap_in_forged(&valid)),
         (
-            "the signed one in extensions",
+            "signed request nested in a forged one",
+            wrap_in_forged(&valid),
+        ),
+        (
+            "signed request in Extensions",
             wrap_in_forged(&extensions(&valid)),
         ),
         (
-            "the signature moved out",
+            "signature moved to the forged request",
             wrap_in_forged(&format!("{signature}{bare}")),
         ),
         (
-            "the signed one in the signature",
+            "signed request in ds:Object",
             wrap_in_forged(&with_object(&bare)),
         ),
-        ("the signature around nothing", wrap_in_forged(&signature)),
+        (
+            "signature without the signed request",
+            wrap_in_forged(&signature),
+        ),
         (
             "the same id twice",
             wrap_in_forged(&extensions(&valid)).replace("_r2", "_r1"),
@@ -323,16 +329,16 @@ async fn signature_wrapping_is_rejected() {
             "two signatures",
             valid.replace(&signature, &signature.repeat(2)),
         ),
-        ("everything", reference("")),
-        ("a file", reference("file:///etc/passwd")),
+        ("empty reference URI", reference("")),
+        ("a file URI", reference("file:///etc/passwd")),
         ("a relative file", reference("dev/zero")),
         ("another host", reference("http://evil.example/")),
         (
-            "a program",
+            "XSLT transform",
             transform("http://www.w3.org/TR/1999/REC-xslt-19991116"),
         ),
         (
-            "a path",
+            "XPath transform",
             transform("http://www.w3.org/TR/1999/REC-xpath-19991116"),
         ),
         ("many references", format!("{before}{many}{after}")),
@@ -362,26 +368,26 @@ async fn hostile_xml_is_rejected_cheaply() {
         ("a doctype", doctype("")),
         ("an entity", doctype("<!ENTITY a \"x\">")),
         (
-            "a file",
+            "a file URI",
             doctype("<!ENTITY a SYSTEM \"file:///etc/passwd\">"),
         ),
         (
-            "an address",
+            "an external parameter entity",
             doctype(&format!("<!ENTITY % a SYSTEM \"{address}\"> %a;")),
         ),
         (
-            "an entity with an address",
+            "an external entity",
             doctype(&format!("<!ENTITY a SYSTEM \"{address}\">")),
         ),
         (
-            "a definition elsewhere",
+            "an external DTD",
             format!("<!DOCTYPE x SYSTEM \"{address}\">{valid}"),
         ),
         (
-            "an inclusion",
+            "XInclude",
             valid.replace(WIKI, &format!("{include} href=\"{address}\"/>")),
         ),
-        ("laughs", doctype(laughs)),
+        ("billion laughs", doctype(laughs)),
         ("depth", "<a>".repeat(8_000)),
         (
             "attributes",
@@ -392,10 +398,10 @@ async fn hostile_xml_is_rejected_cheaply() {
             valid.replace(tag, &format!("{tag}{namespaces}")),
         ),
         ("elements", format!("<a>{}</a>", "<b/>".repeat(8_000))),
-        ("nothing", String::new()),
+        ("empty", String::new()),
         ("junk", "junk".to_owned()),
-        ("a zero", valid.replace(WIKI, "\0")),
-        ("an instruction", valid.replace(WIKI, "<?php x?>")),
+        ("a NUL character", valid.replace(WIKI, "\0")),
+        ("a processing instruction", valid.replace(WIKI, "<?php x?>")),
         (
             "another message",
             "<a xmlns=\"urn:oasis:names:tc:SAML:2.0:protocol\"/>".to_owned(),
@@ -411,10 +417,13 @@ async fn hostile_xml_is_rejected_cheaply() {
     assert_eq!(
         connection.err(),
         Some(ErrorKind::WouldBlock),
-        "a message made the node call"
+        "the XML parser fetched an external resource"
     );
     fixture
-        .assert_rejected("a bomb", signed_redirect(&" ".repeat(1 << 20)))
+        .assert_rejected(
+            "a decompression bomb",
+            signed_redirect(&" ".repeat(1 << 20)),
+        )
         .await;
     let utf16: Vec<u8> = valid.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let form =
@@ -424,7 +433,7 @@ async fn hostile_xml_is_rejected_cheaply() {
         ("no base64", form("SAMLRequest", "%%%".to_owned())),
         ("a response", form("SAMLResponse", STANDARD.encode(&valid))),
         ("no message", form("x", String::new())),
-        ("too much", form("SAMLRequest", "A".repeat(300_000))),
+        ("oversized", form("SAMLRequest", "A".repeat(300_000))),
         (
             "no query",
             EncodedMessage::Redirect(REDIRECT_SSO.to_owned()),

@@ -108,7 +108,7 @@ async fn cross_site_post_without_cookie_uses_session() {
     let EncodedMessage::Post(path, fields) =
         encode_post(POST_SSO, &sign_xml(request(POST_SSO), &sp_key()))
     else {
-        panic!("a form")
+        panic!("expected a form")
     };
     let fields: Vec<_> = fields
         .iter()
@@ -133,7 +133,7 @@ async fn simple_sign_binding_is_supported() {
         EncodedMessage::Post(SIMPLE_SIGN_SSO, fields)
     };
     let EncodedMessage::Post(path, fields) = form(&text, "a+b &c", &sp_key()) else {
-        panic!("a form")
+        panic!("expected a form")
     };
     let mut pairs: Vec<_> = fields
         .iter()
@@ -167,7 +167,7 @@ async fn simple_sign_binding_is_supported() {
     let tampered: Vec<_> = tampered.collect();
     for (name, fields) in [
         ("another relay state", tampered.clone()),
-        ("half a signature", tampered[..3].to_vec()),
+        ("incomplete signature", tampered[..3].to_vec()),
         ("unsigned", tampered[..2].to_vec()),
     ] {
         fixture
@@ -217,7 +217,7 @@ async fn optional_signature_may_be_weak_but_not_invalid() {
     assert_ne!(weak, valid);
     for text in [&weak, &valid] {
         let EncodedMessage::Post(path, fields) = encode_post(POST_SSO, text) else {
-            panic!("a form")
+            panic!("expected a form")
         };
         let fields: Vec<_> = fields
             .iter()
@@ -228,11 +228,14 @@ async fn optional_signature_may_be_weak_but_not_invalid() {
     }
     let tampered = valid.replace(" ID=", " IsPassive=\"true\" ID=");
     fixture
-        .assert_rejected("changed", encode_post(POST_SSO, &tampered))
+        .assert_rejected("tampered", encode_post(POST_SSO, &tampered))
         .await;
     let misdirected = request_with(&[("Destination", "https://sso.example.org/cas")]);
     fixture
-        .assert_rejected("for others", encode_post(POST_SSO, misdirected.text()))
+        .assert_rejected(
+            "wrong destination",
+            encode_post(POST_SSO, misdirected.text()),
+        )
         .await;
 }
 

@@ -1,5 +1,5 @@
-//! Tests MFA at an external IdP, which applies as its `factors` table maps it. Otherwise Castor
-//! prompts for a local factor.
+//! Tests MFA at an external IdP. It is accepted if the IdP's `factors` table maps it. Otherwise
+//! Castor prompts for a local factor.
 
 use castor_util::clock::Clock;
 use serde_json::json;
@@ -122,7 +122,7 @@ async fn amr_claim_can_satisfy_mfa() {
     assert_eq!(
         redirect_param(&page, "prompt").as_deref(),
         Some("login"),
-        "no factor, and no time"
+        "without MFA and auth_time, a new login is forced"
     );
 }
 

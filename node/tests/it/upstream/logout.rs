@@ -55,7 +55,7 @@ async fn logout_page_offers_idp_logout_and_suspends_automatic_login() {
             .await
             .status
             .is_redirection(),
-        "at once again"
+        "automatic login resumes after the next login"
     );
 }
 

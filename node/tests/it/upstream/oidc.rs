@@ -281,7 +281,7 @@ async fn id_token_must_be_signed_by_idp() {
     assert_eq!(
         fixture.requests_to("/a/keys").len(),
         2,
-        "at first, and once for all unknown keys"
+        "one initial fetch, and one refetch for all unknown keys"
     );
 }
 
@@ -336,7 +336,7 @@ async fn unresponsive_idp_does_not_delay_other_logins() {
     let others = async {
         fixture
             .cluster
-            .wait_until("it is asked", || {
+            .wait_until("the discovery request has arrived", || {
                 !fixture
                     .requests_to("/silent/.well-known/openid-configuration")
                     .is_empty()
@@ -363,7 +363,7 @@ async fn unresponsive_idp_does_not_delay_other_logins() {
     assert_refused(&page, "silent does not answer");
     assert!(
         !page.status.is_server_error(),
-        "a proxy would take the node for broken"
+        "a 5xx would make the proxy mark the node as down"
     );
     let choice = browser
         .get(fixture.router(0), &find_link(&page, "another way"))

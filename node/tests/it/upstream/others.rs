@@ -67,7 +67,10 @@ async fn github_user_is_read_from_api() {
     let renewed = Browser::new()
         .get(fixture.router(0), &format!("{LOGIN}&renew=true"))
         .await;
-    assert!(!renewed.body.contains("GitHub"), "it cannot ask again");
+    assert!(
+        !renewed.body.contains("GitHub"),
+        "GitHub cannot force reauthentication"
+    );
 }
 
 #[tokio::test]

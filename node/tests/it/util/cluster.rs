@@ -133,7 +133,7 @@ impl TestNode {
                         .is_some_and(|setting| setting.value == *value)
                 })
             };
-            return wait_until("the settings are in force", is_applied).await;
+            return wait_until("the settings are applied", is_applied).await;
         }
         let settings = settings.iter().map(|(key, value)| {
             let setting = ClusterSetting {
@@ -256,7 +256,10 @@ impl TestCluster {
         let has_all_peers = |node: &TestNode| {
             node.handle.notes().len() == size && node.tickets.all_support_format("passkeys")
         };
-        wait_until("all know each other", || nodes.iter().all(has_all_peers)).await;
+        wait_until("all nodes know their peers", || {
+            nodes.iter().all(has_all_peers)
+        })
+        .await;
         Self {
             nodes,
             net: MemoryNet::default(),
@@ -367,7 +370,7 @@ pub(crate) async fn eventually<T>(
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("waited in vain: {description}");
+    panic!("timed out waiting for: {description}");
 }
 
 fn load_config(index: usize, files: &ClusterFiles, options: &ClusterOptions) -> NodeInputs {

@@ -119,7 +119,7 @@ impl MockDuo {
     /// Verifies the link to Duo on `page` and returns the claims of its authorization request.
     pub(crate) fn expect_request(&self, page: &TestResponse) -> Value {
         let link = between(&page.body, "id=\"duo\" href=\"", "\"");
-        let link = link.unwrap_or_else(|| panic!("no way to Duo: {page:?}"));
+        let link = link.unwrap_or_else(|| panic!("no link to Duo: {page:?}"));
         let link = link.replace("&amp;", "&").replace("&#x2f;", "/");
         let (endpoint, query) = link.split_once('?').unwrap();
         assert_eq!(

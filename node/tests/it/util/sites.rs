@@ -23,7 +23,7 @@ pub(crate) async fn follow(
         assert!(target.starts_with("/cas/"), "{target}");
         response = browser.get(routers[hop % routers.len()], &target).await;
     }
-    panic!("it never ends: {response:?}");
+    panic!("redirect loop: {response:?}");
 }
 
 /// Opens `path` and logs in with the given credentials.

@@ -49,9 +49,10 @@ async fn spawn(folder: &Path, address: SocketAddr) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .expect("setpriv is installed");
-    wait_until("slapd answers; .ci/install-tools test installs it", || {
-        TcpStream::connect(address).is_ok()
-    })
+    wait_until(
+        "slapd accepts connections (install it with `.ci/install-tools test`)",
+        || TcpStream::connect(address).is_ok(),
+    )
     .await;
     child
 }

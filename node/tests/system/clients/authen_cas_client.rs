@@ -1,4 +1,4 @@
-//! Authen::CAS::Client, as Debian ships it, in a Mojolicious application.
+//! Tests Authen::CAS::Client, as Debian ships it, in a Mojolicious application.
 
 use std::fs;
 use std::process::Command;
@@ -13,13 +13,13 @@ use crate::support::visitor::Visitor;
 #[test]
 fn authen_cas_client_supports_login_attributes_and_logout() {
     let demo = DemoCluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let [port] = free_ports();
     let origin = format!("http://127.0.0.1:{port}");
     let [source] = manual_blocks("Authen::CAS::Client", "perl");
     let source = fill_placeholders(source, &demo, &[("https://wiki.example.org", &origin)]);
     let file = folder.path().join("wiki.pl");
-    fs::write(&file, source).expect("a script");
+    fs::write(&file, source).expect("write the script");
     let mut serve = Command::new("perl");
     serve
         .arg(file)

@@ -1,4 +1,4 @@
-//! django-cas-ng (PyPI) in a Django project with a database and sessions.
+//! Tests django-cas-ng (PyPI) in a Django project with a database and sessions.
 
 use std::fs;
 use std::path::Path;
@@ -31,7 +31,7 @@ fn write_project(folder: &Path, demo: &DemoCluster, origin: &str) {
 #[test]
 fn django_cas_ng_supports_login_attributes_and_logout() {
     let demo = DemoCluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let [port] = free_ports();
     let address = format!("127.0.0.1:{port}");
     write_project(folder.path(), &demo, &format!("http://{address}"));
@@ -64,7 +64,7 @@ fn django_cas_ng_supports_login_attributes_and_logout() {
     assert_eq!(
         visitor.get(&home).status,
         200,
-        "it has a session of its own"
+        "the service keeps its own session"
     );
 
     visitor.log_out();

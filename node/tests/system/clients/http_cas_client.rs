@@ -1,4 +1,4 @@
-//! http-cas-client (npm) as a service, as a proxy, and as the back end that the proxy calls.
+//! Tests http-cas-client (npm) as a service, as a proxy, and as the back end that the proxy calls.
 
 use std::fs;
 use std::net::TcpStream;
@@ -43,13 +43,14 @@ fn script_with_settings(demo: &DemoCluster, port: &str, portal: &str, callback: 
 
 #[test]
 fn http_cas_client_supports_login_proxying_and_logout() {
-    let definitions = tempfile::tempdir().expect("a folder");
-    fs::write(definitions.path().join("Proxies-78.json"), PROXY_DEFINITION).expect("a definition");
+    let definitions = tempfile::tempdir().expect("create a folder");
+    fs::write(definitions.path().join("Proxies-78.json"), PROXY_DEFINITION)
+        .expect("write the definition");
     let demo = DemoCluster::start_trusting_demo_ca(&[
         "--services",
         definitions.path().to_str().expect("UTF-8"),
     ]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let ports: [u16; 4] = free_ports();
     let [port, portal, back_end, callback] = ports.map(|port| port.to_string());
     let script = folder.path().join("clients.js");
@@ -57,7 +58,7 @@ fn http_cas_client_supports_login_proxying_and_logout() {
         &script,
         script_with_settings(&demo, &port, &portal, &callback),
     )
-    .expect("a script");
+    .expect("write the script");
     let web = demo.folder().join("web");
     let mut serve = Command::new("node");
     serve

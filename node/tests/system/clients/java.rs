@@ -1,7 +1,8 @@
-//! The Java CAS client and pac4j (Maven) in a Tomcat, and Spring Security in Spring Boot, in one process.
+//! Tests the Java CAS client and pac4j (Maven) in Tomcat, and Spring Security in Spring Boot, in
+//! one process.
 //!
-//! Each web application has its own copy of the Java CAS client, as in a real deployment, and Spring Boot has another
-//! one.
+//! Each web application has its own copy of the Java CAS client, as in a real deployment, and
+//! Spring Boot has another one.
 
 use std::fs;
 use std::path::Path;
@@ -57,8 +58,8 @@ fn compile(folder: &Path, demo: &DemoCluster, spring: &str, pac4j: &str) {
 fn deploy(folder: &Path, name: &str, config: &str, page: &str) {
     let web_inf = folder.join("apps").join(name).join("WEB-INF");
     let (classes, libraries) = (web_inf.join("classes"), web_inf.join("lib"));
-    fs::create_dir_all(&classes).expect("a folder");
-    fs::create_dir_all(&libraries).expect("a folder");
+    fs::create_dir_all(&classes).expect("create a folder");
+    fs::create_dir_all(&libraries).expect("create a folder");
     fs::write(web_inf.join("web.xml"), config).expect("web.xml");
     fs::copy(folder.join("classes").join(page), classes.join(page)).expect("a class");
     for file in fs::read_dir(installed_path("system-java")).expect("the libraries") {
@@ -153,7 +154,7 @@ fn write_definitions(folder: &Path, spring: &str) {
     write_definition(folder, spring);
     let others = PROXY_DEFINITION.replace("/pgt", "/portal/pgt");
     let others = others.replace("\"evaluationOrder\": 0", "\"evaluationOrder\": 20");
-    fs::write(folder.join("Proxies-78.json"), others).expect("a definition");
+    fs::write(folder.join("Proxies-78.json"), others).expect("write the definition");
 }
 
 /// Starts all applications in one process, which trusts the demo as the manual describes.
@@ -183,12 +184,12 @@ fn java_clients_support_login_attributes_and_logout() {
     let [tomcat, _, spring] = ports.map(|port| format!("http://127.0.0.1:{port}"));
     let callback = format!("https://localhost:{}/portal/pgt", ports[1]);
     let pac4j = format!("{tomcat}/pac4j");
-    let definitions = tempfile::tempdir().expect("a folder");
+    let definitions = tempfile::tempdir().expect("create a folder");
     write_definitions(definitions.path(), &spring);
     let services = definitions.path().to_str().expect("UTF-8");
     let demo = DemoCluster::start_trusting_demo_ca(&["--services", services]);
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let root = folder.path();
     compile(root, &demo, &spring, &pac4j);
     let [_, config] = manual_blocks("Java CAS client", "xml");
@@ -214,7 +215,7 @@ fn java_clients_support_login_attributes_and_logout() {
     let guests = format!("{tomcat}/guests/");
     let mut guest = Visitor::new(&demo);
     assert_eq!(guest.visit_json(&guests)["user"], json!(null));
-    assert_eq!(guest.password_prompts, 0, "nobody is asked");
+    assert_eq!(guest.password_prompts, 0, "no password prompt");
 
     let mut visitor = Visitor::new(&demo);
     // The portal calls `/behind` before the user opens it, because a service receives the logout

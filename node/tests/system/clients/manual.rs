@@ -24,7 +24,7 @@ pub(crate) fn manual_blocks<const N: usize>(client: &str, language: &str) -> [&'
 /// Asserts that the client's section contains `text`, and returns it.
 pub(crate) fn assert_documented<'a>(client: &str, text: &'a str) -> &'a str {
     let is_present = strip_whitespace(section(client)).contains(&strip_whitespace(text));
-    assert!(is_present, "{client}: the page does not say {text:?}");
+    assert!(is_present, "{client}: the manual does not contain {text:?}");
     text
 }
 
@@ -49,7 +49,10 @@ pub(crate) fn fill_placeholders(
         .iter()
         .chain(&common)
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
-    assert!(!text.contains("example.org"), "left over:\n{text}");
+    assert!(
+        !text.contains("example.org"),
+        "an example address was not replaced:\n{text}"
+    );
     text
 }
 
@@ -117,7 +120,7 @@ fn manual_installs_the_tested_versions() {
             let is_present = strip_whitespace(&java).contains(&strip_whitespace(dependency));
             assert!(
                 is_present,
-                "{title}: java/pom.xml has another version than\n{dependency}"
+                "{title}: java/pom.xml differs from the manual's\n{dependency}"
             );
         }
     }

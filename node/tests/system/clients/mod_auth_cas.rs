@@ -1,4 +1,4 @@
-//! mod_auth_cas from Debian in a real Apache.
+//! Tests mod_auth_cas from Debian in a real Apache.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -41,7 +41,7 @@ impl Apache {
             .prefix("castor-apache-")
             .permissions(fs::Permissions::from_mode(0o755))
             .tempdir();
-        let folder = folder.expect("a folder");
+        let folder = folder.expect("create a folder");
         let root = folder.path();
         for area in ["app", "library", "students", "guests"] {
             let area = root.join("site").join(area);
@@ -49,8 +49,8 @@ impl Apache {
             fs::write(area.join("index.html"), "welcome\n").expect("a page");
         }
         // Only the owner can read the folder of the demo.
-        fs::copy(&demo.cluster.ca_file, root.join("ca.pem")).expect("the authority");
-        fs::create_dir(root.join("cookies")).expect("a folder");
+        fs::copy(&demo.cluster.ca_file, root.join("ca.pem")).expect("copy the CA file");
+        fs::create_dir(root.join("cookies")).expect("create a folder");
         let identity = configure_apache_user(&root.join("cookies"));
         let ports: [u16; 3] = free_ports();
         let sites: [&[&str]; 3] = [
@@ -175,7 +175,7 @@ fn mod_auth_cas_supports_gateway() {
         let guests = format!("{site}/guests/");
         let mut guest = Visitor::new(&demo);
         assert_eq!(attributes(&guest.visit(&guests)), ANONYMOUS, "{site}");
-        assert_eq!(guest.password_prompts, 0, "nobody is asked: {site}");
+        assert_eq!(guest.password_prompts, 0, "no password prompt: {site}");
 
         let mut user = Visitor::new(&demo);
         user.log_in();

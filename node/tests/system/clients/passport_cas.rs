@@ -1,4 +1,4 @@
-//! passport-cas (npm) in an Express application.
+//! Tests passport-cas (npm) in an Express application.
 
 use std::fs;
 use std::process::Command;
@@ -13,13 +13,13 @@ use crate::support::visitor::Visitor;
 #[test]
 fn passport_cas_supports_login_and_attributes() {
     let demo = DemoCluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let [port] = free_ports();
     let origin = format!("http://127.0.0.1:{port}");
     let [source] = manual_blocks("passport-cas", "js");
     let source = fill_placeholders(source, &demo, &[("https://wiki.example.org", &origin)]);
     let file = folder.path().join("wiki.js");
-    fs::write(&file, source).expect("a script");
+    fs::write(&file, source).expect("write the script");
     let mut serve = Command::new("node");
     serve
         .arg(file)

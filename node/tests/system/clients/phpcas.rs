@@ -1,4 +1,4 @@
-//! phpCAS from Debian.
+//! Tests phpCAS from Debian.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub(crate) fn start_page(
     let address = format!("127.0.0.1:{port}");
     let script = folder.join("page.php");
     let text = script_with_settings(demo, version, proxy, &format!("http://{address}"));
-    fs::write(&script, text).expect("a script");
+    fs::write(&script, text).expect("write the script");
     let sessions = format!("session.save_path={}", folder.display());
     let mut serve = Command::new("php");
     serve
@@ -39,7 +39,7 @@ fn script_with_settings(demo: &DemoCluster, version: &str, proxy: &str, origin: 
     let front = front.and_then(|front| front.strip_suffix("/cas"));
     let (host, port) = front
         .and_then(|front| front.split_once(':'))
-        .expect("host and port of the front");
+        .expect("host and port of the proxy");
     let server = format!("'{host}', {port}");
     let version = match version {
         "2.0" => "CAS_VERSION_2_0",
@@ -56,7 +56,8 @@ fn script_with_settings(demo: &DemoCluster, version: &str, proxy: &str, origin: 
     assert_documented("phpCAS", version);
     let settings = fill_placeholders(settings, demo, &replacements);
     let login = settings.find("phpCAS::forceAuthentication();");
-    let (settings, login) = settings.split_at(login.expect("the page signs in"));
+    let (settings, login) =
+        settings.split_at(login.expect("the example calls forceAuthentication"));
     let proxies = match proxy {
         "" => String::new(),
         proxy => {
@@ -82,7 +83,7 @@ fn phpcas_supports_login_attributes_and_logout() {
     let mut visitor = Visitor::new(&demo);
     let mut pages = Vec::new();
     for version in ["2.0", "3.0", "S1"] {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("create a folder");
         let (process, home) = start_page(&demo, version, "", folder.path());
         let profile = visitor.visit_json(&home);
         assert_eq!(profile["user"], json!(demo.cluster.username), "{version}");
@@ -102,12 +103,12 @@ fn phpcas_supports_login_attributes_and_logout() {
 #[test]
 fn phpcas_supports_gateway() {
     let demo = DemoCluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let (_process, home) = start_page(&demo, "3.0", "", folder.path());
     let guests = format!("{home}guests");
     let mut guest = Visitor::new(&demo);
     assert_eq!(guest.visit_json(&guests)["user"], json!(null));
-    assert_eq!(guest.password_prompts, 0, "nobody is asked");
+    assert_eq!(guest.password_prompts, 0, "no password prompt");
     let mut user = Visitor::new(&demo);
     user.log_in();
     let profile = user.visit_json(&guests);

@@ -1,4 +1,4 @@
-//! python-cas (PyPI): in a Flask application, and with every protocol that it supports.
+//! Tests python-cas (PyPI) in a Flask application, and with every protocol that it supports.
 
 use std::fs;
 use std::process::Command;
@@ -15,13 +15,13 @@ use crate::support::visitor::Visitor;
 #[test]
 fn flask_with_python_cas_supports_login_and_logout() {
     let demo = DemoCluster::start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let [port] = free_ports();
     let origin = format!("http://127.0.0.1:{port}");
     let [source] = manual_blocks("python-cas", "python");
     let source = fill_placeholders(source, &demo, &[("https://wiki.example.org", &origin)]);
     let file = folder.path().join("wiki.py");
-    fs::write(&file, source).expect("a script");
+    fs::write(&file, source).expect("write the script");
     let mut serve = Command::new(installed_path("system-venv/bin/python"));
     serve.args(["-m", "flask", "--app"]).arg(file);
     serve.args(["run", "--port", &port.to_string()]);

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 #[test]
 fn manual_builds_and_changes_cluster_on_bare_hosts() {
     let crate_folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let output = Command::new(crate_folder.join("tests/system/first_cluster/walk.sh"))
         .arg(env!("CARGO_BIN_EXE_castor"))
         .arg(crate_folder.join("../docs/operating"))

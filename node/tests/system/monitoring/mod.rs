@@ -1,4 +1,5 @@
-//! The alert rules and the dashboard: unit tests of the rules, and a real Prometheus that watches real faults.
+//! Tests the alert rules and the dashboard, with promtool and with a real Prometheus that observes
+//! injected faults.
 //!
 //! The queries of the dashboard are run, but Grafana is not.
 

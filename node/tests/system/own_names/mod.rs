@@ -8,7 +8,7 @@ fn nodes_connect_when_own_hostname_resolves_to_loopback() {
         env!("CARGO_MANIFEST_DIR"),
         "/tests/system/own_names/three.sh"
     );
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let output = Command::new(script)
         .arg(env!("CARGO_BIN_EXE_castor"))
         .arg(folder.path())

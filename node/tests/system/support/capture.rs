@@ -26,13 +26,13 @@ impl PacketCapture {
             Type::RAW,
             Some(Protocol::from(ALL_PROTOCOLS)),
         );
-        let socket = socket.expect("a packet socket; the system tests run as root");
+        let socket = socket.expect("open a packet socket (requires root)");
         socket
             .set_recv_buffer_size(8 << 20)
-            .expect("a larger buffer");
+            .expect("set the receive buffer size");
         socket
             .set_read_timeout(Some(Duration::from_millis(50)))
-            .expect("a read time-out");
+            .expect("set the read timeout");
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || record(socket, &ports, &stopped));

@@ -35,8 +35,8 @@ pub(crate) fn encode(value: &str) -> String {
 impl UserAgent {
     /// Creates a client that trusts the CA in `ca_file`.
     pub(crate) fn new(ca_file: &Path) -> Self {
-        let pem = std::fs::read(ca_file).expect("the demo's authority is readable");
-        let items = parse_pem(&pem).map(|item| item.expect("the authority is PEM"));
+        let pem = std::fs::read(ca_file).expect("read the demo's CA file");
+        let items = parse_pem(&pem).map(|item| item.expect("the CA file is valid PEM"));
         let trusted: Vec<Certificate<'static>> = items
             .filter_map(|item| match item {
                 PemItem::Certificate(certificate) => Some(certificate),
@@ -166,7 +166,7 @@ impl UserAgent {
         let page = self.get(&login_url(base, service));
         assert!(
             page.is_login_form(),
-            "no sign-in page: {} {}",
+            "no login page: {} {}",
             page.status,
             page.body
         );

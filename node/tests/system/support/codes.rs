@@ -14,15 +14,19 @@ pub(crate) fn current_step() -> u64 {
 
 pub(crate) fn wait_for_step_after(step: u64) {
     let limit = Duration::from_secs(3 * STEP_SECONDS);
-    wait::until("another code is shown", limit, || {
+    wait::until("the next TOTP step begins", limit, || {
         (current_step() > step).then_some(())
     });
 }
 
 /// Logs in over REST with the code of `step`. The demo must have `http.rest` enabled.
 pub(crate) fn log_in(demo: &DemoCluster, node: usize, step: u64) -> BufferedResponse {
-    let user = demo.cluster.factors.clone().expect("a user with an app");
-    let secret = TotpSecret::from_base32(&user.totp_secret).expect("a secret");
+    let user = demo
+        .cluster
+        .factors
+        .clone()
+        .expect("the demo has a TOTP user");
+    let secret = TotpSecret::from_base32(&user.totp_secret).expect("a valid TOTP secret");
     let fields = [
         ("username", user.username),
         ("password", user.password),

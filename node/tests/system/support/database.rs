@@ -35,7 +35,7 @@ impl TestDatabase {
     pub(crate) fn postgres(sql: &str) -> Self {
         let (folder, [port]) = (create_tls_folder(), free_ports());
         let mut versions: Vec<PathBuf> = fs::read_dir("/usr/lib/postgresql")
-            .expect("PostgreSQL is there; .ci/install-tools test installs it")
+            .expect("PostgreSQL is installed (run `.ci/install-tools test`)")
             .map(|version| version.expect("a folder").path().join("bin"))
             .collect();
         versions.sort();
@@ -47,7 +47,7 @@ impl TestDatabase {
                 .args(["-R", "postgres"])
                 .arg(folder.path())
                 .output();
-            assert_success(owner.expect("chown is there"));
+            assert_success(owner.expect("run chown"));
         }
         let mut init = pg_command("initdb");
         init.args([
@@ -56,20 +56,20 @@ impl TestDatabase {
             "--auth-host=scram-sha-256",
             "-D",
         ]);
-        assert_success(init.arg(&data).output().expect("initdb is there"));
+        assert_success(init.arg(&data).output().expect("run initdb"));
         let quoted = PASSWORD.replace('\'', "''");
         let script = format!(
             "CREATE ROLE {USER} LOGIN PASSWORD '{quoted}';\n{sql}\
              GRANT SELECT ON ALL TABLES IN SCHEMA public TO {USER};\n"
         );
         // PostgreSQL's single-user mode needs an empty line after each command.
-        fs::write(&config, script.replace('\n', "\n\n")).expect("written");
+        fs::write(&config, script.replace('\n', "\n\n")).expect("write a file");
         let mut load = pg_command("postgres");
         load.args(["--single", "-j", "-D"])
             .arg(&data)
             .arg("postgres");
-        load.stdin(fs::File::open(&config).expect("it is there"));
-        assert_success(load.output().expect("postgres is there"));
+        load.stdin(fs::File::open(&config).expect("open the SQL script"));
+        assert_success(load.output().expect("run postgres"));
         let mut command = pg_command("postgres");
         let path = |name: &str| folder.path().join(name).display().to_string();
         command.arg("-D").arg(&data).args(["-p", &port.to_string()]);
@@ -107,7 +107,7 @@ impl TestDatabase {
             ("config", config),
             ("users", format!("\"{USER}\" \"{PASSWORD}\"\n")),
         ] {
-            fs::write(folder.join(name), text).expect("written");
+            fs::write(folder.join(name), text).expect("write a file");
         }
         let mut command = command_as_postgres(Path::new("/usr/sbin/pgbouncer"));
         command.arg(folder.join("config"));
@@ -133,14 +133,14 @@ impl TestDatabase {
         .args(user);
         assert_success(
             init.output()
-                .expect("MariaDB is there; .ci/install-tools test installs it"),
+                .expect("MariaDB is installed (run `.ci/install-tools test`)"),
         );
         let quoted = PASSWORD.replace('\'', "''");
         let script = format!(
             "CREATE DATABASE hr;\nUSE hr;\n{sql}\
              CREATE USER {USER}@'%' IDENTIFIED BY '{quoted}' REQUIRE SSL;\nGRANT SELECT ON hr.* TO {USER}@'%';\n"
         );
-        fs::write(folder.path().join("sql"), script).expect("written");
+        fs::write(folder.path().join("sql"), script).expect("write a file");
         let mut command = Command::new("mariadbd");
         command
             .args(["--no-defaults", "--bind-address=127.0.0.1"])
@@ -186,12 +186,14 @@ fn create_tls_folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let mut ca = CertificateParams::default();
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca_key = KeyPair::generate().expect("a key");
-    let ca_pem = ca.self_signed(&ca_key).expect("signed").pem();
+    let ca_key = KeyPair::generate().expect("generate a key");
+    let ca_pem = ca.self_signed(&ca_key).expect("sign the certificate").pem();
     let issuer = Issuer::new(ca, ca_key);
-    let key = KeyPair::generate().expect("a key");
-    let params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
-    let certificate = params.signed_by(&key, &issuer).expect("signed");
+    let key = KeyPair::generate().expect("generate a key");
+    let params = CertificateParams::new(vec!["localhost".to_owned()]).expect("valid host name");
+    let certificate = params
+        .signed_by(&key, &issuer)
+        .expect("sign the certificate");
     for (name, text) in [
         ("ca.pem", ca_pem),
         ("cert.pem", certificate.pem()),
@@ -205,8 +207,8 @@ fn create_tls_folder() -> TempDir {
 
 fn write_private(path: &Path, text: &str) {
     use std::os::unix::fs::PermissionsExt as _;
-    fs::write(path, text).expect("written");
-    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("its own file");
+    fs::write(path, text).expect("write a file");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).expect("set permissions");
 }
 
 fn assert_success(output: Output) {

@@ -125,7 +125,7 @@ impl DemoCluster {
 
     fn start_in(directory: TempDir, arguments: &[&str], environment: &[(&str, &str)]) -> Self {
         let log = File::create(directory.path().join("demo.log")).expect("a log file");
-        let errors = log.try_clone().expect("a second handle of the log");
+        let errors = log.try_clone().expect("clone the log handle");
         let folder = directory.path().join("demo");
         let process = castor()
             .args(["demo", "--dir"])
@@ -161,12 +161,12 @@ impl DemoCluster {
             cluster: empty,
         };
         let exit_status = wait::until("cluster.json", START_TIMEOUT, || {
-            let exit_status = demo.process.try_wait().expect("the demo can be waited for");
+            let exit_status = demo.process.try_wait().expect("poll the demo process");
             if exit_status.is_some() {
                 return Some(exit_status);
             }
             let text = fs::read_to_string(folder.join("cluster.json")).ok()?;
-            demo.cluster = serde_json::from_str(&text).expect("cluster.json is as promised");
+            demo.cluster = serde_json::from_str(&text).expect("parse cluster.json");
             Some(None)
         });
         assert!(exit_status.is_none(), "castor demo ended: {exit_status:?}");
@@ -205,10 +205,10 @@ impl DemoCluster {
         let pid = self.cluster.nodes[index].pid;
         signal(signal_name, pid);
         for child in self.restarted.iter_mut().filter(|c| c.id() == pid) {
-            child.wait().expect("a child can be waited for");
+            child.wait().expect("wait for the child process");
         }
         // Waits until the parent has reaped the process. Before that, its last threads may still hold its ports.
-        wait::until("the process is gone", STOP_TIMEOUT, || {
+        wait::until("the process has exited", STOP_TIMEOUT, || {
             (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())
         });
     }
@@ -236,12 +236,12 @@ impl DemoCluster {
         let log = File::options()
             .append(true)
             .open(self.directory.path().join("demo.log"));
-        let log = log.expect("the log is there");
+        let log = log.expect("open the log");
         let child = castor()
             .args(["serve", "--config"])
             .arg(&node.config)
             .envs(environment.iter().copied())
-            .stdout(log.try_clone().expect("a second handle of the log"))
+            .stdout(log.try_clone().expect("clone the log handle"))
             .stderr(log)
             .spawn()
             .expect("castor serve starts");
@@ -285,7 +285,7 @@ impl DemoCluster {
     }
 
     pub(crate) fn status(&self, index: usize) -> serde_json::Value {
-        let response = self.ops(index, "/status").expect("a node that answers");
+        let response = self.ops(index, "/status").expect("the node responds");
         serde_json::from_str(&response.body).expect("the status is JSON")
     }
 
@@ -316,7 +316,7 @@ impl DemoCluster {
 
     /// Sums the series of a metric whose labels contain `label`.
     pub(crate) fn metric_with_label(&self, index: usize, name: &str, label: &str) -> f64 {
-        let page = self.ops(index, "/metrics").expect("a node that answers");
+        let page = self.ops(index, "/metrics").expect("the node responds");
         let lines = page.body.lines().filter(|line| {
             line.strip_prefix(name)
                 .is_some_and(|rest| rest.starts_with(['{', ' ']) && rest.contains(label))

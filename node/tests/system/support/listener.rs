@@ -51,7 +51,7 @@ impl LogoutListener {
 
     /// The requests so far whose head starts with `head`.
     pub(crate) fn requests(&self, head: &str) -> Vec<(String, usize)> {
-        let requests = self.requests.lock().expect("no thread panics with it");
+        let requests = self.requests.lock().expect("the mutex is not poisoned");
         let matching = requests.iter().filter(|(text, _)| text.starts_with(head));
         matching.cloned().collect()
     }
@@ -71,7 +71,7 @@ fn receive(mut stream: TcpStream, requests: &Requests) {
     }
     requests
         .lock()
-        .expect("no thread panics with it")
+        .expect("the mutex is not poisoned")
         .push((text, reads));
     let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/javascript\r\nContent-Length: 2\r\nConnection: close\r\n\r\n()");
 }

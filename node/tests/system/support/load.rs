@@ -69,7 +69,9 @@ pub(crate) fn run_under_load(
         work(demo);
         wait_for_validations();
         done.store(true, Ordering::Relaxed);
-        let stats = all.into_iter().map(|next| next.join().expect("a result"));
+        let stats = all
+            .into_iter()
+            .map(|next| next.join().expect("the load thread did not panic"));
         stats.fold(LoadStats::default(), |all, next| LoadStats {
             requests: all.requests + next.requests,
             failed: all.failed + next.failed,
@@ -145,7 +147,7 @@ impl SimulatedUser<'_> {
         fields.push(("username".to_owned(), NAME.to_owned()));
         fields.push(("password".to_owned(), PASSWORD.to_owned()));
         let response = self.browser.try_post(&url, &fields);
-        let response = self.record("sign-in", response, |response| response.status == 302);
+        let response = self.record("login", response, |response| response.status == 302);
         self.stats.failed_logins += usize::from(response.is_none());
         response.map(|response| response.ticket())
     }

@@ -31,7 +31,7 @@ impl MailSink {
         serve.args([web.join("front.pem"), web.join("front.key"), folder.clone()]);
         let server = ExternalProcess::start(&serve, &folder, port);
         let password = folder.join("password");
-        fs::write(&password, "mail secret\n").expect("a file");
+        fs::write(&password, "mail secret\n").expect("write a file");
         let config = &demo.cluster.nodes[node].config;
         let original = fs::read_to_string(config).expect("a configuration");
         let (ca_file, password) = (demo.cluster.ca_file.display(), password.display());

@@ -29,7 +29,7 @@ pub(crate) fn installed_path(path: &str) -> PathBuf {
     let display = file.display();
     assert!(
         file.exists(),
-        "{display} is not there; .ci/install-tools test makes it"
+        "{display} is missing; run `.ci/install-tools test`"
     );
     file
 }
@@ -76,7 +76,7 @@ impl ExternalProcess {
         }
         let log = folder.join("output.log");
         let output = File::create(&log).expect("a log file");
-        let errors = output.try_clone().expect("a second handle of the log");
+        let errors = output.try_clone().expect("clone the log handle");
         wrapper.stdin(Stdio::null()).stdout(output).stderr(errors);
         // A process group of its own, so that its children can be ended with it.
         let child = wrapper.process_group(0).spawn();
@@ -84,8 +84,11 @@ impl ExternalProcess {
             panic!("{wrapper:?}: {error}; .ci/install-tools test installs it");
         });
         let mut program = Self { child, log };
-        let exit_status = wait::until("it listens", START_TIMEOUT, || {
-            let exit_status = program.child.try_wait().expect("a child can be waited for");
+        let exit_status = wait::until("the program is ready", START_TIMEOUT, || {
+            let exit_status = program
+                .child
+                .try_wait()
+                .expect("wait for the child process");
             (is_ready() || exit_status.is_some()).then_some(exit_status)
         });
         assert!(

@@ -126,7 +126,7 @@ impl RelayState {
 fn bind_socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     let result = socket.set_read_timeout(Some(READ_TIMEOUT));
-    result.expect("a time-out can be set");
+    result.expect("set the read timeout");
     socket
 }
 

@@ -89,7 +89,7 @@ impl Visitor {
             }
             response = self.get(&url);
         }
-        panic!("sent on for ever, last to {url}");
+        panic!("redirect loop at {url}");
     }
 
     /// Visits a page and parses it as JSON.
@@ -113,7 +113,7 @@ impl Visitor {
 
     /// Waits until the service no longer accepts its own session cookie.
     pub(crate) fn wait_for_logout(&mut self, url: &str) {
-        wait::until("the application ends its session", LOGOUT_TIMEOUT, || {
+        wait::until("the service ends its session", LOGOUT_TIMEOUT, || {
             (!self.get(url).header("location").is_empty()).then_some(())
         });
     }

@@ -42,7 +42,7 @@ impl Chromium {
             .stderr(Stdio::null())
             .spawn()
             .expect("chromedriver; see .ci/install-tools");
-        let output = driver.stdout.take().expect("its output is ours");
+        let output = driver.stdout.take().expect("stdout is piped");
         let mut lines = BufReader::new(output).lines().map_while(Result::ok);
         let port = lines.find_map(|line| {
             let (_, port) = line.split_once("started successfully on port ")?;
@@ -59,7 +59,7 @@ impl Chromium {
             .into();
         let base = format!(
             "http://127.0.0.1:{}",
-            port.expect("chromedriver names its port")
+            port.expect("chromedriver prints its port")
         );
         let mut browser = Self {
             driver,
@@ -146,7 +146,10 @@ impl Chromium {
         let authenticator = json!({"protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
             "hasUserVerification": true, "isUserVerified": true});
         let id = self.command("/webauthn/authenticator", &authenticator);
-        format!("/webauthn/authenticator/{}", id.as_str().expect("its id"))
+        format!(
+            "/webauthn/authenticator/{}",
+            id.as_str().expect("an authenticator id")
+        )
     }
 
     /// Sets whether user verification succeeds from now on.
@@ -175,7 +178,7 @@ impl Chromium {
         let active = self.query("/element/active");
         let element = active[ELEMENT_KEY]
             .as_str()
-            .expect("something has the focus")
+            .expect("an element has the focus")
             .to_owned();
         let value = self.query(&format!("/element/{element}/property/{property}"));
         value.as_str().unwrap_or_default().to_owned()
@@ -203,7 +206,7 @@ impl Chromium {
     pub(crate) fn screenshot(&self) -> Vec<u8> {
         use base64::Engine as _;
         let image = self.query("/screenshot");
-        let text = image.as_str().expect("a picture").to_owned();
+        let text = image.as_str().expect("a screenshot").to_owned();
         base64::engine::general_purpose::STANDARD
             .decode(text)
             .expect("base64")
@@ -226,8 +229,8 @@ impl Chromium {
 fn parse_response(path: &str, response: Result<http::Response<ureq::Body>, ureq::Error>) -> Value {
     let mut response = response.unwrap_or_else(|error| panic!("{path}: {error}"));
     let reader = response.body_mut().with_config().limit(64 << 20);
-    let text = reader.read_to_string().expect("a whole answer");
-    let mut json: Value = serde_json::from_str(&text).expect("chromedriver speaks JSON");
+    let text = reader.read_to_string().expect("read the response body");
+    let mut json: Value = serde_json::from_str(&text).expect("chromedriver returns JSON");
     assert!(response.status().is_success(), "{path}: {}", json["value"]);
     json["value"].take()
 }

@@ -175,7 +175,8 @@ impl From<CallError> for HookError {
 /// Calls the hook. It takes at most `hook.timeout`.
 ///
 /// # Errors
-/// [`HookError`]. The caller must deny, unless the hook is optional.
+/// Fails if the call fails or the response is invalid. The caller must then deny access, unless the
+/// hook is optional.
 pub async fn call(
     outbound: &OutboundClient,
     hook: &HookConfig,
@@ -201,7 +202,8 @@ pub async fn call(
     authorization.set_sensitive(true);
     let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]);
     if body.is_none() {
-        // Apereo CAS sends it with its GET requests, and a service may route by it.
+        // Apereo CAS sends `Content-Type` even with GET requests, and an endpoint may use it for
+        // routing.
         headers.insert(
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/json"),
@@ -217,7 +219,7 @@ pub async fn call(
         purpose: CallPurpose::Hook,
         target: CallTarget::parse(&url)?,
         scope: NetworkScope::AllowPrivate,
-        // The configuration allows plain HTTP only to this host.
+        // The configuration allows plain HTTP only to localhost.
         allow_http: true,
         body,
         max_response_bytes: MAX_RESPONSE_BYTES,

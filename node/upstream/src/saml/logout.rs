@@ -20,7 +20,7 @@ use crate::http_client::UpstreamContext;
 use crate::provider::UpstreamProvider;
 
 const MAX_REQUEST_AGE: SignedDuration = SignedDuration::from_mins(5);
-/// Longer, because the browser may first have to visit the services.
+/// Longer than [`MAX_REQUEST_AGE`], because the browser may first have to visit the services.
 const OUTGOING_REQUEST_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 const MAX_SESSION_INDEXES: usize = 32;
 

@@ -307,7 +307,7 @@ mod tests {
             assert!(!is_allowed_endpoint(url, federation), "{url}");
             assert!(
                 is_allowed_endpoint(url, None),
-                "an operator has chosen {url}"
+                "{url} must be allowed outside a federation"
             );
         }
         for url in ["http://idp.example.edu/sso", "javascript:alert(1)"] {

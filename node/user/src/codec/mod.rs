@@ -148,9 +148,11 @@ impl SessionData {
 }
 
 impl User {
-    /// Reads a user that Castor has stored. Every ticket does this, so it reuses the allocations.
+    /// Reads a user that Castor has stored. This runs for every ticket, so it reuses the
+    /// allocations.
     ///
-    /// *Security*: the list is trusted. Attributes from anywhere else belong in an [`Account`](crate::Account).
+    /// *Security*: the list is trusted. Attributes from anywhere else belong in an
+    /// [`Account`](crate::Account).
     pub fn decode(stored: Principal) -> Self {
         let mut user = Self {
             name: UserName::from_stored(stored.id),

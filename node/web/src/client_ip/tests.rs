@@ -113,7 +113,11 @@ fn trusted_proxy_sets_scheme_and_request_id() {
             None
         );
     }
-    assert_eq!(resolve(None, &[id, id]).request_id, None, "given twice");
+    assert_eq!(
+        resolve(None, &[id, id]).request_id,
+        None,
+        "a repeated header is ignored"
+    );
 }
 
 proptest! {

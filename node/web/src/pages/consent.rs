@@ -8,7 +8,8 @@ use minijinja::value::{Serde, Value};
 use super::{ServiceInfo, flow_fields, text_with_service};
 use crate::messages::{self, LocalizedMessages};
 
-/// Per attribute. A user can be in hundreds of groups.
+/// Limits the values that are displayed for one attribute, because a user can be in hundreds of
+/// groups.
 const MAX_VISIBLE_VALUES: usize = 5;
 
 /// Maps message keys to the attribute names of LDAP, SAML and OpenID Connect, in lower case and

@@ -83,7 +83,7 @@ impl UserCodeFailure {
 }
 
 impl DevicePage {
-    /// `action` is the URL to which the forms are posted.
+    /// Returns the template values. `action` is the URL to which the forms are posted.
     pub(super) fn context(&self, action: &str, texts: &LocalizedMessages) -> Value {
         let values = match self {
             Self::Code { input, failure } => context! {

@@ -31,7 +31,7 @@ pub struct DuoRetry {
     pub failure: DuoFailure,
     /// The id by which the help desk finds the refusal.
     pub reference: String,
-    /// Link to the page of the institution about second factors.
+    /// The URL of the institution's MFA help page.
     pub help: Option<String>,
 }
 

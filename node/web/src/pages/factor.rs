@@ -37,7 +37,7 @@ pub struct FactorPage {
     pub setup: Option<NewRecoveryCodes>,
     /// Whether the user can continue without a factor.
     pub can_skip: bool,
-    /// Link to the page of the institution about second factors.
+    /// The URL of the institution's MFA help page.
     pub help: Option<String>,
     /// Why the previous attempt was refused.
     pub failure: Option<FactorFailure>,
@@ -250,7 +250,7 @@ pub struct FactorNoticePage {
     pub action: String,
     /// The notice to display.
     pub notice: FactorNotice,
-    /// Link to the page of the institution about second factors.
+    /// The URL of the institution's MFA help page.
     pub help: Option<String>,
 }
 

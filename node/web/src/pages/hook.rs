@@ -37,11 +37,11 @@ pub struct InterruptForm {
     pub action: String,
     /// The value of the hidden field `attempt`, which identifies the pending login.
     pub attempt: String,
-    /// Whether the button accepts the text.
+    /// Whether the text contains terms that the user accepts by continuing.
     pub is_terms: bool,
     /// The heading; may be empty.
     pub title: String,
-    /// Each line is a paragraph.
+    /// The message. Each line becomes a paragraph.
     pub text: String,
     /// The text and the URL of each link.
     pub links: Vec<(String, String)>,

@@ -9,7 +9,7 @@ use crate::{PageRenderer, WebError};
 /// The paragraphs of an email in the user's language. One that does not apply is empty.
 #[derive(Debug, Default)]
 pub struct MailBody {
-    /// The key of the subject among the messages, such as `mail_codes`.
+    /// The message key of the subject, such as `mail_codes`.
     pub event: String,
     /// The description of the event.
     pub opening: String,

@@ -65,7 +65,7 @@ pub enum LoginFailure {
     Account(AccountProblem),
     /// The password was changed, but its source does not accept the new one yet.
     PasswordChanged,
-    /// Too many codes of the second factor were wrong.
+    /// The user entered too many invalid MFA codes.
     Factor,
     /// The browser did not return a cookie that was just set.
     Cookies,
@@ -549,7 +549,7 @@ fn flow_fields(execution: &str, event: &'static str) -> String {
         execution
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_'),
-        "base64url needs no escapes"
+        "`execution` must be base64url, because it is not escaped"
     );
     format!(
         "<input type=\"hidden\" name=\"execution\" value=\"{execution}\"/>\n\

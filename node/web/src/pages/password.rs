@@ -1,4 +1,4 @@
-//! The pages about a password that has expired or will do so soon.
+//! The password expiry warning and the password change form.
 
 use minijinja::context;
 use minijinja::value::Value;

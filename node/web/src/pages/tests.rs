@@ -131,7 +131,11 @@ fn user_input_is_escaped() {
         }),
         ..LoginPage::default()
     });
-    assert_eq!(html.matches("<script").count(), 1, "only our own: {html}");
+    assert_eq!(
+        html.matches("<script").count(),
+        1,
+        "unexpected script: {html}"
+    );
     let post = default_renderer().render(
         &Page::Post {
             action: evil.into(),
@@ -140,7 +144,11 @@ fn user_input_is_escaped() {
         },
         &LanguagePreferences::default(),
     );
-    assert_eq!(post.matches("<script").count(), 1, "only our own: {post}");
+    assert_eq!(
+        post.matches("<script").count(),
+        1,
+        "unexpected script: {post}"
+    );
     assert!(!post.contains("alert(1)</script>"));
 }
 

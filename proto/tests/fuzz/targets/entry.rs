@@ -38,13 +38,13 @@ fn assert_join_laws(first: &Entry, second: &Entry) {
     forward.join(second);
     let mut backward = second.clone();
     backward.join(first);
-    assert_eq!(forward, backward, "the order does not matter");
-    assert!(forward.is_valid(), "what is joined keeps the limits");
+    assert_eq!(forward, backward, "join must be commutative");
+    assert!(
+        forward.is_valid(),
+        "the joined entry must be within the limits"
+    );
     for repeated in [first, second, &backward] {
-        assert!(
-            !forward.join(repeated).changed,
-            "repetition does not matter"
-        );
+        assert!(!forward.join(repeated).changed, "join must be idempotent");
     }
     assert_eq!(forward, backward);
 }

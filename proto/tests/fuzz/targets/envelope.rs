@@ -15,10 +15,10 @@ const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
 
 /// Asserts that only the golden envelope opens, and that any payload survives a round trip.
 pub fn envelope(bytes: &[u8]) {
-    let ring = KeyRing::parse(RING).expect("a ring");
-    let signer = NodeSigner::from_seed(&[7; 32]).expect("a key");
-    let sender = NodeName::parse("node-1").expect("a name");
-    let receiver = NodeName::parse("node-2").expect("a name");
+    let ring = KeyRing::parse(RING).expect("valid key ring");
+    let signer = NodeSigner::from_seed(&[7; 32]).expect("valid seed");
+    let sender = NodeName::parse("node-1").expect("valid node name");
+    let receiver = NodeName::parse("node-2").expect("valid node name");
     let expected = ExpectedHeader {
         cluster: ClusterTag::from_name("demo"),
         sender: &sender,
@@ -45,8 +45,10 @@ pub fn envelope(bytes: &[u8]) {
         link: &[0; 32],
         signed: true,
     };
-    let mut sealed = seal_envelope(&ring, &signer, &outgoing, bytes).expect("fits");
-    let opened = open_envelope(sealed.clone(), &ring, &key, &expected).expect("just sealed");
+    let mut sealed =
+        seal_envelope(&ring, &signer, &outgoing, bytes).expect("the payload is within the limit");
+    let opened = open_envelope(sealed.clone(), &ring, &key, &expected)
+        .expect("a freshly sealed envelope opens");
     assert_eq!(&*opened.payload, bytes);
     let changed = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % sealed.len();
     sealed[changed] ^= 1;

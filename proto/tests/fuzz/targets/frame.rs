@@ -16,12 +16,19 @@ pub fn frame(bytes: &[u8]) {
                 match decoder.next_frame() {
                     Ok(Some(frame)) => {
                         assert!(frame.payload.len() <= frame.kind.max_payload_bytes());
-                        rewritten.extend(encode(frame.kind, &frame.payload).expect("fits"));
+                        rewritten.extend(
+                            encode(frame.kind, &frame.payload)
+                                .expect("the payload is within the limit"),
+                        );
                     }
                     Ok(None) => break,
                     Err(error) => {
                         decoder.push(b"CSTR");
-                        assert_eq!(decoder.next_frame(), Err(error.clone()), "it stays refused");
+                        assert_eq!(
+                            decoder.next_frame(),
+                            Err(error.clone()),
+                            "the decoder must keep returning the error"
+                        );
                         return Some(error);
                     }
                 }
@@ -29,7 +36,10 @@ pub fn frame(bytes: &[u8]) {
         }
         decoder.finish().err()
     });
-    assert!(stream.starts_with(&rewritten), "frames are written as read");
+    assert!(
+        stream.starts_with(&rewritten),
+        "re-encoded frames must match the input"
+    );
     let rest = stream.len() - rewritten.len();
     assert_eq!(error.is_none(), rest == 0, "{rest} bytes left, {error:?}");
 }

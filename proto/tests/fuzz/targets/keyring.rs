@@ -10,13 +10,16 @@ pub fn keyring(bytes: &[u8]) {
     match super::within(8 * bytes.len() + 16_384, || KeyRing::parse(text)) {
         Ok(ring) => {
             let formatted = ring.format();
-            let reparsed = KeyRing::parse(&formatted).expect("our own text");
+            let reparsed = KeyRing::parse(&formatted).expect("a formatted key ring parses");
             assert!(ring.has_same_keys(&reparsed));
         }
         Err(error) => {
             let long_words = text.split_whitespace().filter(|word| word.len() > 20);
             for word in long_words.filter(|word| word.is_ascii()) {
-                assert!(!error.to_string().contains(word), "no error quotes a line");
+                assert!(
+                    !error.to_string().contains(word),
+                    "errors must not quote the input"
+                );
             }
         }
     }

@@ -17,10 +17,10 @@ pub fn messages(bytes: &[u8]) {
         let _ = (message.is_valid(), message.lane());
         assert!(
             format!("{message:?}").len() < 80,
-            "a message shows a digest only"
+            "Debug output must not include the content"
         );
     }
     let encoded = codec::encode(&messages);
-    assert!(encoded.len() <= bytes.len(), "the shortest form is written");
+    assert!(encoded.len() <= bytes.len(), "the encoding must be minimal");
     assert_eq!(codec::decode::<Vec<PeerMessage>>(&encoded), Ok(messages));
 }

@@ -14,7 +14,7 @@ pub fn names(bytes: &[u8]) {
         assert_eq!(
             incarnation.to_string(),
             text,
-            "one text for one incarnation"
+            "the encoding must be canonical"
         );
     }
 }

@@ -9,11 +9,11 @@ const RING: &str = "castor-key-v1 current 00c0ffee 1795000000000 \
 
 /// Parses `bytes` both as base64url text and in binary form.
 pub fn sealed(bytes: &[u8]) {
-    let ring = KeyRing::parse(RING).expect("a ring");
+    let ring = KeyRing::parse(RING).expect("valid key ring");
     let max_bytes = 4 * bytes.len() + 4_096;
     if let Ok(text) = std::str::from_utf8(bytes) {
         if let Ok(value) = super::within(max_bytes, || SealedValue::from_text(text)) {
-            assert_eq!(value.to_text(), text, "one text for one value");
+            assert_eq!(value.to_text(), text, "the encoding must be canonical");
         }
         if let Some(decoded) = base64url::decode(text) {
             assert_eq!(base64url::encode(&decoded), text);
@@ -30,5 +30,9 @@ pub fn sealed(bytes: &[u8]) {
     let opened = super::within(max_bytes, || {
         value.open(&ring, KeyPurpose::Cookie, b"context")
     });
-    assert_eq!(opened.is_ok(), bytes == GENUINE, "nothing else opens");
+    assert_eq!(
+        opened.is_ok(),
+        bytes == GENUINE,
+        "only the genuine value decrypts"
+    );
 }

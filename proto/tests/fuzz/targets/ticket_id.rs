@@ -13,8 +13,8 @@ pub fn ticket_id(bytes: &[u8]) {
     assert_eq!(id.as_str(), text);
     assert!(id.is_valid() && id.kind().is_some());
     assert!((1..=5).contains(&id.tags().len()), "{:?}", id.tags());
-    assert!(!id.is_genuine(&[0xa5; 32]), "nobody made ids with this key");
-    let random = text.split('-').nth(2).expect("four parts");
+    assert!(!id.is_genuine(&[0xa5; 32]), "a forged id was accepted");
+    let random = text.split('-').nth(2).expect("a valid id has four parts");
     for masked in [id.masked(), format!("{id:?}")] {
         assert!(!masked.contains(&random[..24]), "{masked}");
         assert!(masked.len() <= 40, "{masked}");

@@ -71,8 +71,8 @@ impl Cutoff {
 pub(crate) struct CandidateCutoffs(Vec<Cutoff>);
 
 impl CandidateCutoffs {
-    /// Returns the cutoffs of a peer whose clock is between `earliest` and `latest`. None is before
-    /// `bucket`.
+    /// Returns the cutoffs of a peer whose clock is between `earliest` and `latest`. Each is
+    /// clamped to the start of `bucket` or later.
     pub(crate) fn between(earliest: TicketTime, latest: TicketTime, bucket: u32) -> Self {
         let slots = slot_of(earliest)..=slot_of(latest);
         let mut cutoffs: Vec<Cutoff> = slots

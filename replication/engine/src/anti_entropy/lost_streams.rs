@@ -56,7 +56,7 @@ struct PositionQuery {
 }
 
 impl LostStreams {
-    /// The members that were lost within the last minute and have not come back, the latest first.
+    /// The members that were lost within the last minute and have not returned, most recent first.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.lost.iter().rev().map(|stream| &stream.member)
     }

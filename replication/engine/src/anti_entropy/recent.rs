@@ -26,7 +26,7 @@ const MAX_CHANGES_PER_SHARD: usize = 80;
 /// Takes about 1 MiB, and is enough for about 15,000 changes per second.
 const MAX_CHANGES: usize = 256 * MAX_CHANGES_PER_SHARD;
 
-/// The latest changes of the store, the oldest first.
+/// The most recent changes to the store, oldest first.
 #[derive(Default)]
 pub(crate) struct RecentChanges(VecDeque<DigestChange>);
 

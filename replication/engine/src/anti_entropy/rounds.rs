@@ -344,7 +344,7 @@ impl Engine {
     }
 }
 
-/// Merges two vectors and keeps the higher sequence of each member.
+/// Merges two vectors and keeps the higher sequence number for each member.
 fn merge_positions(vector: &mut Vec<(Member, u64)>, update: Vec<(Member, u64)>) {
     for (member, seq) in update {
         match vector.iter_mut().find(|(existing, _)| *existing == member) {

@@ -47,8 +47,8 @@ impl HashTree<'_> {
         Cutoff::at(self.ticket_time())
     }
 
-    /// The first bucket to compare with a peer. If the clocks differ too much, the present bucket is left
-    /// out, because each node deletes it at a different time.
+    /// The first bucket to compare with a peer. If the clocks differ too much, the current bucket
+    /// is left out, because each node deletes it at a different time.
     pub(crate) fn first_bucket_for(&self, peer: &Member) -> u32 {
         let (ticket_time, tolerance) = (self.ticket_time(), self.config.tolerance_ms);
         match self.clock.offset(&peer.node) {

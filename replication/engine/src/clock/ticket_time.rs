@@ -19,8 +19,8 @@ use crate::input::Now;
 use crate::membership::peers::{MAX_RTT, Peer};
 use crate::{Engine, EngineEvent, HostClock, stats};
 
-/// A peer with the same ticket time that is ahead by this much is beyond measurement error. Each
-/// heartbeat then catches up by [`SLEW_STEP_MS`].
+/// If a peer that shares this ticket time is ahead by this much, it is not a measurement error. At
+/// each heartbeat this node then catches up by [`SLEW_STEP_MS`].
 const MIN_CORRECTION_MS: i64 = 600;
 const SLEW_STEP_MS: i64 = 5;
 
@@ -53,7 +53,7 @@ pub(crate) struct TicketClock {
     tolerance_ms: u64,
     /// Whether this is the cluster's time, rather than the initial value from the host's clock.
     agreed: bool,
-    /// When this time started, as far as this node knows.
+    /// When the cluster's ticket clock was started, as far as this node knows.
     since: TicketTime,
     /// For each peer its ticket time minus that of this node, and whether the peer is bootstrapped.
     offsets: BTreeMap<NodeName, (i64, bool)>,
@@ -90,7 +90,7 @@ impl TicketClock {
         self.base
     }
 
-    /// When this time started, as far as this node knows.
+    /// When the cluster's ticket clock was started, as far as this node knows.
     pub(crate) fn since(&self) -> TicketTime {
         self.since
     }
@@ -155,7 +155,7 @@ impl TicketClock {
         self.agreed && !self.outvoted
     }
 
-    /// Compares this time with those of the peers. Older releases do not say when theirs started.
+    /// Compares this time with those of the peers. Older releases do not publish a start time.
     pub(crate) fn reconcile(
         &mut self,
         start_times: &BTreeMap<NodeName, TicketTime>,

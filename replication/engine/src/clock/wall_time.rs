@@ -299,7 +299,7 @@ mod tests {
         }
     }
 
-    /// All nodes vote.
+    /// Builds a survey in which every node is a voter.
     fn survey(host: i64, peers: &[HostClock]) -> HostClockSurvey {
         HostClockSurvey {
             host,
@@ -357,13 +357,13 @@ mod tests {
                 TicketTime::from_millis(7),
                 1,
             );
-            assert_eq!(wall.offset().ahead_ms, skew, "nobody can say who is right");
+            assert_eq!(wall.offset().ahead_ms, skew, "no clock has a majority");
             assert!(!wall.is_confirmed() && !wall.is_host_in_sync());
             let others = [host_clock(0), host_clock(5)];
             let event = wall.update(&survey(skew, &others), TicketTime::from_millis(7), 1);
             assert!(matches!(event, Some(WallClockEvent::Stepped(_))));
             assert!(wall.offset().ahead_ms.abs() <= 5 && wall.is_confirmed());
-            // The others leave one after the other. The clock is set only then.
+            // The peers leave one by one, and only then is this host's clock adjusted.
             wall.update(&survey(skew, &others[..1]), TicketTime::from_millis(7), 1);
             wall.update(&survey(skew, &[]), TicketTime::from_millis(7), 1);
             assert!(wall.offset().ahead_ms.abs() <= 5 && !wall.is_host_in_sync());

@@ -209,8 +209,8 @@ impl Engine {
             .unwrap_or(ticket)
     }
 
-    /// Abstains from all steps on which an earlier process of this node may have voted. This allows
-    /// for users whose clocks are one step ahead, and for skew in that process's wall time.
+    /// Abstains from all TOTP steps on which an earlier process of this node may have voted. This
+    /// allows for users whose clocks are one step ahead, and for skew in that process's wall time.
     pub(crate) fn reset_vote_horizon(&mut self) {
         if !self.config.first_start {
             self.votes

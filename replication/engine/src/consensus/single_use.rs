@@ -1,7 +1,7 @@
 //! The service and proxy tickets of this node, with its vote on each (rules 5, 6 and 9).
 //!
-//! A member votes only on tickets whose view names exactly this incarnation. `accepted` is never copied to
-//! another node. `decided` is a fact and may be.
+//! A member votes only on tickets whose view names exactly this incarnation. `accepted` is never
+//! copied to another node. `decided` is final, so it may be copied.
 
 use std::sync::Arc;
 
@@ -59,7 +59,8 @@ impl Value {
 pub struct Code {
     /// A digest that identifies the credential.
     pub of: u128,
-    /// Number of the step, counted from the Unix epoch ([`Config::step_ms`](crate::Config::step_ms)).
+    /// The TOTP time step, counted from the Unix epoch
+    /// ([`Config::step_ms`](crate::Config::step_ms)).
     pub step: u64,
 }
 
@@ -367,7 +368,8 @@ impl SingleUseTickets {
         self.expiry.schedule(key, end);
     }
 
-    /// When a service or proxy ticket may be deleted: later than any member may vote on it (rule 10).
+    /// Returns when a ticket may be deleted, which is after every member has stopped voting on it
+    /// (rule 10).
     fn deletion_time(&self, hard_expiry: TicketTime) -> TicketTime {
         hard_expiry + 2 * self.tolerance_ms
     }

@@ -53,8 +53,8 @@ mod tests {
         }
     }
 
-    /// How many nodes of the issuer's zone and of others are in the view, the issuer included. It is the same for every
-    /// seed.
+    /// Returns how many members of the view are inside and outside the issuer's zone. Asserts that
+    /// every seed gives the same counts.
     fn zone_split(near: usize, far: usize, max_size: usize) -> (usize, usize) {
         let mut shapes = BTreeSet::new();
         for seed in 0..50 {

@@ -143,7 +143,8 @@ impl Engine {
         }
     }
 
-    /// Relies on a peer's horizon being no earlier than its adoption of its voter list.
+    /// Updates `same_list_after` from the peers' notices. A peer's horizon is never earlier than
+    /// the step at which it adopted its voter list.
     pub(crate) fn update_peer_horizons(&mut self) {
         let own_digest = self.config.voters.digest();
         let horizons = &mut self.votes.same_list_after;
@@ -172,7 +173,8 @@ impl Engine {
         match voting + usize::from(self.voting_delay_ms() == Some(0)) {
             _ if self.config.voters.is_empty() => MfaQuorum::NoVoters,
             voting if 2 * voting > self.config.voters.len() => MfaQuorum::Present,
-            // Notices lag behind a change. A false loss would let rule 42 accept a code again.
+            // Notices lag behind a voter change. Wrongly reporting a lost quorum would let rule 42
+            // accept a code again.
             _ if self.are_voters_changing() && self.reachability.quorum == MfaQuorum::Present => {
                 MfaQuorum::Present
             }
@@ -250,7 +252,7 @@ impl Engine {
         }
     }
 
-    /// Returns whether a just restarted voter still needs this node's report, which a rolling
+    /// Returns whether a recently restarted voter still needs this node's report, which a rolling
     /// restart would otherwise destroy.
     pub(crate) fn owes_report(&self) -> bool {
         let wait = self.config.claim_deadline + FETCH_TIME;

@@ -289,7 +289,8 @@ impl Engine {
         }
     }
 
-    /// Forgets peers that were neither linked nor alive for too long, with their lag.
+    /// Forgets peers that have been neither linked nor alive for too long. Their lag is no longer
+    /// reported.
     fn forget_stale_peers(&mut self) {
         let oldest = self.now.mono.saturating_sub(self.config.forget_after);
         let stale: Vec<NodeName> = self

@@ -49,9 +49,10 @@ pub(crate) struct InboundStream {
     pub(crate) applied_at: TicketTime,
     /// The nonce of the unconfirmed subscription, or 0 for none.
     pub(crate) nonce: u64,
-    /// Whether the stream has started over the present link.
+    /// Whether the stream has started on the current link.
     pub(crate) started: bool,
-    /// The last sequence number before the stream started. Shards must cover it (rule 20).
+    /// The last sequence number before the stream started. The shards fetched during bootstrap must
+    /// include all deltas up to it (rule 20).
     pub(crate) start: u64,
     /// Deltas after this one were created after the stream started.
     pub(crate) head_at_start: u64,
@@ -79,7 +80,7 @@ pub(crate) struct Peer {
     /// The phase in the latest pong on the current link. It may be stale, so only the bootstrap
     /// uses it, where a stale phase costs at most one comparison.
     pub(crate) pong_phase: Option<Phase>,
-    /// When the present link came up.
+    /// When the current link came up.
     pub(crate) linked_at: Micros,
     /// Whether it missed a response and has sent nothing since.
     pub(crate) suspect: bool,
@@ -170,7 +171,7 @@ impl Peer {
         self.gossip == GossipLiveness::Alive || (self.link && !self.is_presumed_dead())
     }
 
-    /// Whether a logout waits for its acknowledgement (rule 15).
+    /// Whether a logout waits for its acknowledgment (rule 15).
     pub(crate) fn must_acknowledge(&self) -> bool {
         !self.fenced && (self.out.subscribed || self.gossip == GossipLiveness::Alive)
     }
@@ -221,7 +222,7 @@ impl Peer {
         self.is_reachable() && !self.suspect && self.may_be_serving() && !self.out.subscribed
     }
 
-    /// Returns whether it is unknown if the peer serves, although a pong should arrive soon.
+    /// Returns whether this node is still waiting for the first pong to learn the peer's phase.
     pub(crate) fn is_phase_unknown(&self) -> bool {
         let silent = self.pong_phase.is_none() && !self.is_serving();
         self.is_reachable() && !self.suspect && silent
@@ -291,8 +292,8 @@ impl PeerTable {
         self.by_name.values_mut()
     }
 
-    /// Adds a member, replacing any other incarnation of the same node. `out` is the stream cursor
-    /// for a new member.
+    /// Adds a member, replacing any other incarnation of the same node. `outbound` is the stream
+    /// cursor for a new member.
     pub(crate) fn admit(&mut self, member: &Member, out: StreamCursor) -> &mut Peer {
         let peer = self
             .by_name
@@ -334,7 +335,8 @@ impl PeerTable {
     }
 
     /// Returns whether the member was replaced or removed, or is neither linked nor alive. A member
-    /// that is merely slow keeps its logouts; otherwise services would be notified twice.
+    /// that is merely slow remains responsible for sending its logout requests; otherwise services
+    /// would be notified twice.
     pub(crate) fn is_gone(&self, member: &Member) -> bool {
         !self.by_member(member).is_some_and(Peer::is_present)
     }

@@ -70,7 +70,8 @@ pub struct Reachability {
     pub primary: bool,
     /// Whether it reaches the MFA quorum.
     pub quorum: MfaQuorum,
-    /// A view of the first ready nodes by name. All nodes on one side of a partition have the same (rule 42).
+    /// The ready nodes with the lowest names. All nodes on one side of a partition compute the same
+    /// list (rule 42).
     pub live: Vec<Member>,
     /// The voter list.
     pub voters: crate::VoterStatus,
@@ -85,7 +86,7 @@ pub struct SeedStatus {
     pub silent: usize,
     /// How many addresses have refused this node, and have not accepted it since.
     pub refused: usize,
-    /// Whether the first DNS look-up of a name is still running.
+    /// Whether the first DNS lookup of a name is still running.
     pub resolving: bool,
 }
 
@@ -121,7 +122,7 @@ impl Engine {
         let notice = NodeNotice {
             peers: self.peers.iter().count(),
             reached: self.reached_peers().filter(|_| self.in_service()).count(),
-            // A node that is too small to finish its bootstrap must not limit the others.
+            // A node with too little memory to finish its bootstrap must not limit the others.
             max_bytes: if self.in_service() {
                 self.config.max_bytes
             } else {
@@ -160,8 +161,8 @@ impl Engine {
         1 + self.peers.iter().count().max(from_seeds)
     }
 
-    /// Counts the nodes that may be running out of this node's sight: dead members, silent seeds,
-    /// and members that only a peer remembers (rule 38).
+    /// Counts the nodes that may be running where this node cannot reach them: dead members, silent
+    /// seeds, and members that only a peer remembers (rule 38).
     pub(crate) fn count_absent(&self) -> usize {
         let members = || self.peers.iter().filter(|peer| !peer.fenced);
         let dead = members().filter(|peer| !peer.must_acknowledge() && !peer.link);

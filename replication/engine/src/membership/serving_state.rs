@@ -30,7 +30,7 @@ pub struct ServingState {
 }
 
 impl AtomicServingState {
-    /// The state of a node that has nothing and does not serve.
+    /// Creates the state of an empty node that is not serving.
     #[must_use]
     pub fn new(at: Micros) -> Self {
         Self(AtomicU64::new(at << FLAG_BITS))

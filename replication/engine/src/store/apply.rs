@@ -9,7 +9,7 @@ use castor_proto::ticket::{BodySummary, TicketKey};
 use crate::store::record::EntryOutline;
 use crate::{Engine, EngineEvent, stats};
 
-/// 400 days.
+/// Tickets that expire more than 400 days from now are rejected.
 pub(crate) const MAX_TICKET_LIFETIME_MS: u64 = 400 * 24 * 3_600_000;
 
 impl Engine {

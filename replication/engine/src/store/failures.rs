@@ -264,7 +264,7 @@ impl FailureGossip {
         now: Micros,
         interval: Micros,
     ) -> Vec<FailureCounter> {
-        // A link that has just come up may still report that it uses the first version.
+        // A link that has just come up may still turn out to use wire version 1.
         let initial = SyncCursor {
             after: None,
             due: now + interval,
@@ -459,7 +459,11 @@ mod tests {
         );
         let (after, _) = failures.increment(cell(12, first, [1; 16]), minute(12) + 9, 100);
         assert_eq!((after.count, after.forgiven), (4, 3));
-        assert_eq!(tally(&first, 10).failures, 1, "what comes later counts");
+        assert_eq!(
+            tally(&first, 10).failures,
+            1,
+            "a failure after clearing is counted"
+        );
         failures.retain_minutes(12..=12);
         assert_eq!(failures.len(), 2);
         failures.retain_minutes(10..=11);

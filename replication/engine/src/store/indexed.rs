@@ -15,7 +15,7 @@ use crate::{Config, Micros, TicketStore};
 
 /// What a validated delta does to the ticket's body.
 pub(crate) enum DeltaBody {
-    /// There is none, or the store has it already.
+    /// The delta has no body, or the store already has it.
     Unchanged,
     /// A new body, which was decoded and is valid.
     New {

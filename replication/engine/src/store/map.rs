@@ -186,8 +186,8 @@ impl TicketStore {
     /// Checks that these fields may currently be written to a ticket, cookie or form.
     ///
     /// # Errors
-    /// [`FieldError::TooEarly`] while an older release may have to read them, or
-    /// [`FieldError::NotUnderstood`].
+    /// Returns [`FieldError::TooEarly`] while an older release may have to read them, and
+    /// [`FieldError::NotUnderstood`] if a critical field is unknown.
     pub fn check_writable(&self, fields: &Fields) -> Result<(), FieldError> {
         if !fields.is_empty() && self.upgrade() == UpgradeState::Open {
             return Err(FieldError::TooEarly);
@@ -375,8 +375,9 @@ impl TicketStore {
         table.read(key, |record| record.to_entry(*key, &self.urls))
     }
 
-    /// Calls `visit` with every live ticket of a kind until it returns false. Holds one lock at a time, for a
-    /// part of a shard, and none while `visit` runs. The order has no meaning.
+    /// Calls `visit` with every ticket of a kind that has a body, until it returns false. Holds one
+    /// lock at a time, for a part of a shard, and none while `visit` runs. The order is
+    /// unspecified.
     pub fn visit(&self, kind: TicketKind, visit: &mut dyn FnMut(Entry) -> bool) {
         self.visit_all(&mut |entry| {
             let wanted = entry.kind == kind && entry.body.is_some();

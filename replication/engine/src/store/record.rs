@@ -54,7 +54,7 @@ pub(crate) struct PackedEntry {
 
 const _: () = assert!(
     size_of::<PackedEntry>() <= 64,
-    "the memory of a session is promised"
+    "the documented memory per session depends on this size"
 );
 
 /// An entry without its services.
@@ -246,7 +246,8 @@ impl PackedEntry {
         })
     }
 
-    /// Releases the shared URLs when the record is deleted. Returns how many bytes this freed, as estimated.
+    /// Releases the shared URLs when the record is deleted. Returns the estimated number of bytes
+    /// freed.
     pub(crate) fn release_urls(&self, urls: &SharedUrls) -> i64 {
         if self.lists.len() == 0 {
             return 0;

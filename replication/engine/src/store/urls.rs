@@ -141,14 +141,18 @@ mod tests {
         assert_eq!(table.intern(a, "https://a/"), Some(0));
         assert_eq!(table.intern(b, "https://b/"), Some(1));
         assert_eq!(table.intern(a, "https://a/"), Some(0));
-        assert_eq!(table.intern(a, "https://other/"), None, "one key, one text");
+        assert_eq!(
+            table.intern(a, "https://other/"),
+            None,
+            "a key maps to only one URL"
+        );
         assert_eq!(table.usage(), (2, 2 * (URL_OVERHEAD_BYTES as i64 + 10)));
         assert_eq!(table.usage().1, table.recount_bytes());
         table.release(0);
         assert_eq!(table.get(0), Some((a, "https://a/")));
         table.release(0);
         assert_eq!(table.get(0), None);
-        assert_eq!(table.intern(a, "https://a/"), Some(0), "numbers come back");
+        assert_eq!(table.intern(a, "https://a/"), Some(0), "ids are reused");
         table.release(0);
         table.release(1);
         assert_eq!((table.usage(), table.recount_bytes()), ((0, 0), 0));

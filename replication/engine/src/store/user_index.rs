@@ -15,7 +15,7 @@ use crate::store::sync::Lock;
 /// One set for each value of a byte, each behind its own lock.
 const SETS: usize = 256;
 
-/// With 6 bytes for the user, a node of the set fills an allocation of 256 bytes exactly.
+/// With 6 bytes for the user, a B-tree node fills an allocation of 256 bytes exactly.
 const USER_HASH_BYTES: usize = 6;
 const KEY_BYTES: usize = 16;
 
@@ -214,7 +214,7 @@ mod tests {
             for number in 0..12 {
                 store.remove_if(&entry(number, (number % 3) as u8, TicketTime::from_millis(1_000 + number / 4)).key, |_| true);
             }
-            prop_assert_eq!(store.gauges().bytes(), 0, "what was counted is given back");
+            prop_assert_eq!(store.gauges().bytes(), 0, "the byte count returns to zero");
         }
     }
 

@@ -236,8 +236,8 @@ impl PackedVisits {
         }
     }
 
-    /// Joins the lists of a change, and stores its decision. Returns by how many bytes the shared URLs grew,
-    /// as estimated.
+    /// Joins the lists of a change, and stores its decision. Returns the estimated growth of the
+    /// shared URLs in bytes.
     pub(crate) fn join(
         &mut self,
         change: &Entry,
@@ -283,7 +283,8 @@ impl PackedVisits {
         url_growth
     }
 
-    /// Releases the shared URLs when the session is deleted. Returns how many bytes this freed, as estimated.
+    /// Releases the shared URLs when the session is deleted. Returns the estimated number of bytes
+    /// freed.
     pub(crate) fn release_urls(&self, table: &mut UrlTable) -> i64 {
         let stored = parse(&self.0);
         stored.visits.iter().map(|v| v.release_url(table)).sum()

@@ -1,9 +1,9 @@
-//! This node's own stream of changes, and the commands that wait for its acknowledgement (rules 15, 16 and
-//! 18).
+//! This node's own stream of changes, and the commands that wait for its acknowledgment (rules 15,
+//! 16 and 18).
 //!
-//! There is one sequence for the whole incarnation. A ring has the latest changes, for peers that resume.
-//! Each peer has a cursor. At most one batch is in flight to a peer. If there is none, a change is sent at
-//! once; otherwise it goes into the next batch.
+//! Deltas are numbered consecutively within an incarnation. A ring buffer keeps the latest ones for
+//! peers that resume. Each peer has a cursor. At most one batch is in flight to a peer. If there is
+//! none, a change is sent at once; otherwise it goes into the next batch.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ struct LogSlot {
     end: u64,
 }
 
-/// The ring with the latest changes.
+/// A ring buffer of this node's latest deltas.
 pub(crate) struct DeltaLog {
     ring: VecDeque<LogSlot>,
-    /// Sequence of the first change in the ring.
+    /// The sequence number of the oldest delta in the ring.
     first: u64,
     capacity: usize,
     /// Size of the changes that the ring has dropped, in bytes.
@@ -47,27 +47,28 @@ pub(crate) struct AckWait {
 /// A peer's position in this node's stream.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct StreamCursor {
-    /// It has subscribed, and the present link can carry the stream.
+    /// It has subscribed, and the current link can carry the stream.
     pub(crate) subscribed: bool,
-    /// It has subscribed at least once. If only this side has lost the link, it still listens.
+    /// It has subscribed at least once. If only this side lost the link, the peer still considers
+    /// itself subscribed.
     pub(crate) has_subscribed: bool,
     /// Its acknowledgements do not cover changes up to this one.
     pub(crate) start: u64,
-    /// Next sequence to send.
+    /// The next sequence number to send.
     pub(crate) next: u64,
-    /// Highest sequence that it has acknowledged, with all before it.
+    /// The peer's cumulative acknowledgment.
     pub(crate) acked: u64,
-    /// Ticket time of that acknowledgement; 0 if there was none.
+    /// Ticket time of that acknowledgment; 0 if there was none.
     pub(crate) acked_at: TicketTime,
-    /// Last sequence of the batch in flight; 0 for none.
+    /// The last sequence number of the batch in flight; 0 for none.
     pub(crate) in_flight: u64,
     /// When that batch was sent.
     pub(crate) sent_at: Micros,
-    /// Pause before the batch is sent again.
+    /// The retransmission timeout.
     pub(crate) resend_delay: Micros,
-    /// When the oldest change was made that it lacks, even if the ring has dropped that change.
+    /// The creation time of the oldest unacknowledged delta, even if the ring has dropped it.
     pub(crate) lag_since: Option<Micros>,
-    /// Changes that its stream has skipped, until a comparison has brought them.
+    /// Deltas that were skipped for this peer. Cleared once a comparison has delivered them.
     pub(crate) gap: Option<StreamGap>,
     /// Number of gaps so far.
     pub(crate) gaps: u64,
@@ -80,7 +81,8 @@ pub(crate) struct StreamGap {
     pub(crate) since: Micros,
     /// Number of this gap. A comparison that started before it does not close it.
     pub(crate) number: u64,
-    /// The peer has nothing of this stream. If it bootstraps, it gets old changes also from others.
+    /// Whether the peer has received none of this stream. A bootstrapping peer gets the old changes
+    /// from its donors.
     pub(crate) is_initial: bool,
 }
 
@@ -97,12 +99,12 @@ impl DeltaLog {
         }
     }
 
-    /// Highest sequence so far; 0 if there is none.
+    /// The highest sequence number so far; 0 if there is none.
     pub(crate) fn head(&self) -> u64 {
         self.first + self.ring.len() as u64 - 1
     }
 
-    /// Lowest sequence that is still in the ring.
+    /// The lowest sequence number that is still in the ring.
     pub(crate) fn tail(&self) -> u64 {
         self.first
     }
@@ -148,7 +150,7 @@ impl DeltaLog {
         self.ring.get(index)
     }
 
-    /// Whether the changes from `next` on are more than fit into one batch.
+    /// Whether the changes from `next` on exceed one batch.
     pub(crate) fn fills_batch(&self, next: u64, count: usize, bytes: usize) -> bool {
         let too_many = self.head().saturating_sub(next) >= count as u64;
         let before = next.checked_sub(1).and_then(|seq| self.slot(seq));
@@ -190,7 +192,7 @@ impl DeltaLog {
         batch.into()
     }
 
-    /// The oldest sequence for which a command still waits for this peer.
+    /// The lowest sequence number for which a command still waits for this peer.
     pub(crate) fn oldest_awaited(&self, peer: &Member) -> Option<u64> {
         let misses = |wait: &AckWait| wait.missing.contains(peer);
         let awaited = |(_, waits): &(&u64, &Vec<AckWait>)| waits.iter().any(misses);
@@ -274,7 +276,7 @@ impl StreamCursor {
         }
     }
 
-    /// Updates the start of the lag after a new change or an acknowledgement.
+    /// Updates the start of the lag after a new change or an acknowledgment.
     pub(crate) fn refresh_lag(&mut self, stream: &DeltaLog) {
         if self.acked >= stream.head() {
             self.lag_since = None;

@@ -143,8 +143,8 @@ impl Engine {
         }
     }
 
-    /// Joins consecutive changes, and collects the known services of the sessions that they end. If the
-    /// acknowledgement has no room for more of them, the rest of the changes waits for the next batch.
+    /// Joins consecutive deltas, and collects the visited services of each destroyed session. Stops
+    /// early once these fill the acknowledgment. Returns the number of deltas applied.
     fn apply_batch(
         &mut self,
         from: &Member,
@@ -180,9 +180,11 @@ impl Engine {
 
     // ---- sending this node's stream ----
 
-    /// Joins a change by this node into its store and adds it to its stream. Returns the sequence.
+    /// Joins a change by this node into its store and adds it to its stream. Returns its sequence
+    /// number.
     ///
-    /// A change that this node would refuse from others is left out, because every peer would refuse it.
+    /// A change that this node would refuse from others is left out, because every peer would
+    /// refuse it.
     pub(crate) fn publish(&mut self, entry: Entry) -> u64 {
         let seq = self.publish_use(entry);
         self.stream.mark_urgent();
@@ -247,7 +249,7 @@ impl Engine {
         if gap {
             self.repair_gap(from);
         }
-        // This acknowledgement was lost with an earlier link.
+        // `have` also acts as an acknowledgment, in case one was lost with an earlier link.
         for (op, lost) in self.stream.acknowledge(from, old_start, have, false) {
             self.finish_acks(op, lost);
         }
@@ -391,7 +393,7 @@ impl Engine {
         peer.out.next = first + count;
         peer.out.in_flight = first + count - 1;
         peer.out.sent_at = mono;
-        // Do not send again while the answer may still be in flight.
+        // Do not resend while the acknowledgment may still be in flight.
         peer.out.resend_delay = peer
             .out
             .resend_delay
@@ -432,7 +434,7 @@ impl Engine {
             return;
         };
         let out = &mut peer.out;
-        // A later batch may end with the same sequence. It has a timer of its own.
+        // A later batch may end with the same sequence number. It has a timer of its own.
         if out.in_flight != in_flight || mono < out.sent_at + out.resend_delay {
             return;
         }

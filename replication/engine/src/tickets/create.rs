@@ -24,7 +24,7 @@ impl Engine {
             && !self.fenced
     }
 
-    /// A new id with tags for these nodes.
+    /// Generates a ticket id with tags for these nodes.
     pub(crate) fn new_ticket_id(&mut self, kind: TicketKind, nodes: &[NodeName]) -> TicketId {
         self.sequence += 1;
         let random = random_part(&mut |bytes| self.random.fill(bytes));
@@ -104,7 +104,7 @@ impl Engine {
         }
     }
 
-    /// The new ticket, and its encoding.
+    /// Builds the ticket's body, and returns it with its encoding.
     fn build_reusable(
         &mut self,
         request: NewReusableTicket,

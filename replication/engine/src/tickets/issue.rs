@@ -25,7 +25,7 @@ pub(crate) struct IssueOp {
     ticket: SingleUseBody,
     /// Members that have stored the body, including this node.
     holders: Vec<Member>,
-    /// How many members have refused, or cannot answer.
+    /// The number of members that have refused.
     refused: usize,
     attempt: u32,
 }
@@ -36,7 +36,7 @@ impl Engine {
         self.issue_with(command_id, request, view, 0);
     }
 
-    /// Rule 2, among the peers that are alive, ready and linked.
+    /// Chooses a view from the peers that are alive, ready and linked (rule 2).
     fn choose_view(&mut self) -> Vec<Member> {
         let eligible = self.peers.iter().filter(|peer| peer.is_eligible());
         let others = eligible.map(|peer| ViewCandidate {
@@ -58,8 +58,8 @@ impl Engine {
             Ok(ticket) => ticket,
             Err(error) => return self.reply(command_id, Reply::Issued(Err(error))),
         };
-        // The session must have the service before the redirect, and so before any logout is
-        // acknowledged.
+        // The visit must be recorded in the session before the redirect, and so before any logout
+        // is acknowledged.
         self.publish_visit(&ticket.body);
         self.store_single_use(&ticket);
         let me = self.config.me.clone();

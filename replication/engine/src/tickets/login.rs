@@ -1,7 +1,7 @@
 //! A login at a service: creates the session and its first service ticket together.
 //!
-//! Both are sent at once: the session like any other (rule 16), the ticket to its view (rule 3). The command
-//! is answered when both are stored where they must be.
+//! Both are sent at once: the session like any other (rule 16), the ticket to its view (rule 3).
+//! The command completes when both have been replicated.
 
 use std::collections::BTreeMap;
 

@@ -7,7 +7,11 @@
 // The copied tests would need the engine's development dependencies. Clippy builds them although the manifest
 // excludes tests.
 #![cfg(not(test))]
-#![allow(warnings, clippy::all, reason = "lints judge the engine, not its copy")]
+#![allow(
+    warnings,
+    clippy::all,
+    reason = "the original engine is linted instead"
+)]
 
 /// A defect that can be switched on in the engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,7 +34,7 @@ impl BoundedMemory {
         let limit = self.limits.max_operations + self.internal_operations();
         if status.operations > limit {
             return Err(format!(
-                "node {i} has {} operations under way",
+                "node {i} has {} pending operations",
                 status.operations
             ));
         }
@@ -52,7 +52,7 @@ impl BoundedMemory {
             let exceeds = |count, limit| usize::try_from(count).is_ok_and(|count| count > limit);
             if exceeds(live, limit) || exceeds(stored, limit.saturating_mul(2)) {
                 return Err(format!(
-                    "node {i} holds {live} live tickets of the kind {kind:?}, {stored} with ended ones"
+                    "node {i} holds {live} live tickets of the kind {kind:?}, {stored} including tombstones"
                 ));
             }
         }
@@ -75,7 +75,7 @@ impl Invariant for BoundedMemory {
         for (i, node) in world.running() {
             self.check_limits(i, node)?;
             let status = node.engine.status();
-            // The last request was longer ago than any operation may take.
+            // By now every operation that a client started has finished or timed out.
             if status.operations > 2 * self.size {
                 return Err(format!(
                     "node {i} has {} operations left",
@@ -91,7 +91,7 @@ impl Invariant for BoundedMemory {
                 true
             });
             if expired > 0 {
-                return Err(format!("node {i} keeps {expired} entries that have ended"));
+                return Err(format!("node {i} keeps {expired} expired entries"));
             }
             let gauges = node.store.gauges();
             let counted = gauges.tickets(TicketKind::Tgt) + gauges.tickets(TicketKind::Pgt);

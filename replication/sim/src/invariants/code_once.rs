@@ -31,14 +31,17 @@ impl Invariant for CodeOnce {
             return Ok(());
         };
         if record.accepted.len() > 1 {
-            return Err(format!("code {code:?} let in {:?}", record.accepted));
+            return Err(format!(
+                "code {code:?} was accepted for several attempts: {:?}",
+                record.accepted
+            ));
         }
         let started = record.first_sent.get(attempt).copied().unwrap_or(0);
         let in_window = world.now.saturating_sub(started) < REPLAY_WINDOW;
         let accepted = record.accepted.contains_key(attempt);
         if accepted && in_window && matches!(outcome, ClaimOutcome::Lost) {
             return Err(format!(
-                "attempt {attempt} was let in with code {code:?}, and refused when it was sent again"
+                "attempt {attempt} succeeded with code {code:?}, but its retry was refused"
             ));
         }
         let (credential, step) = *code;
@@ -49,7 +52,7 @@ impl Invariant for CodeOnce {
         match used_before {
             Some((newer, _)) if is_valid(outcome) && credential < FIRST_VALUE_CREDENTIAL => {
                 Err(format!(
-                    "code {code:?} let in attempt {attempt}, which began after {newer:?} was used"
+                    "code {code:?} was accepted for attempt {attempt}, which began after {newer:?} was used"
                 ))
             }
             _ => Ok(()),

@@ -55,13 +55,13 @@ impl Invariant for Convergence {
                 ));
             }
             if !node.engine.verify_digests() {
-                return Err(format!(
-                    "the digests of node {i} are not those of what it holds"
-                ));
+                return Err(format!("the digests of node {i} do not match its store"));
             }
         }
         if let Some((i, skew)) = find_wall_time_error(world) {
-            return Err(format!("node {i} tells a time that is wrong by {skew} ms"));
+            return Err(format!(
+                "node {i} reports a wall time that is off by {skew} ms"
+            ));
         }
         if !has_healed(world, ledger) {
             return Err(format!(

@@ -47,7 +47,7 @@ impl Invariant for Idle {
             // A peer had the session. All peers are queried next, before it could be refused.
             Some(_) if *reason == LookupReason::Unknown => false,
             Some(ticket) => ticket.liveness(now) == TicketLiveness::Idle,
-            // It is unknown, and some node has not answered, so 503 is right.
+            // An incomplete lookup leads to status 503, which is not a refusal.
             None => {
                 let ended =
                     node.store.is_destroyed(&session.key) || session.body.hard_expiry <= now;
@@ -82,7 +82,7 @@ impl Invariant for Idle {
             None => Ok(()),
         }
     }
-    /// No idle session is marked as ended.
+    /// Checks that no session is destroyed without a logout.
     fn on_tick(&mut self, world: &World, ledger: &Ledger) -> InvariantResult {
         for (index, session) in ledger.sessions.iter().enumerate() {
             if session.logout_requested.is_some() {
@@ -91,7 +91,7 @@ impl Invariant for Idle {
             let ended = |(_, node): &(usize, &SimNode)| node.store.is_destroyed(&session.key);
             if let Some((i, _)) = world.running().find(ended) {
                 return Err(format!(
-                    "session {index} has ended on node {i}, and nobody ended it"
+                    "session {index} was destroyed on node {i} without a logout"
                 ));
             }
         }

@@ -30,7 +30,8 @@ struct StreamPosition {
     oldest_skipped: Option<u64>,
     /// Where the stream started the last time.
     stream_start: u64,
-    /// Changes up to here have been compared since, whatever the peer has acknowledged.
+    /// A comparison has covered the deltas up to this one, even if the peer has not acknowledged
+    /// them.
     repaired_to: u64,
 }
 
@@ -97,7 +98,7 @@ impl Lag {
         let idle = world.mono(i).saturating_sub(node.last_input_at);
         if peer.lag + idle < min || (peer.lag > max && !position.has_gap) {
             return Err(format!(
-                "node {i} tells a lag of {} µs to {}, and it is {min} µs",
+                "node {i} reports a lag of {} µs to {}, but the true lag is {min} µs",
                 peer.lag, peer.node
             ));
         }
@@ -161,13 +162,13 @@ impl Invariant for Lag {
         Ok(())
     }
 
-    /// All changes reached all nodes long ago.
+    /// Checks that no lag remains.
     fn on_healed(&mut self, world: &World, _: &Ledger) -> InvariantResult {
         for (i, node) in world.running() {
             let peers = node.engine.status().peers;
             if let Some(peer) = peers.iter().find(|peer| peer.lag > 0) {
                 return Err(format!(
-                    "node {i} tells a lag of {} µs to {} when everything has healed",
+                    "node {i} reports a lag of {} µs to {} when everything has healed",
                     peer.lag, peer.node
                 ));
             }

@@ -27,9 +27,9 @@ impl Invariant for LastResort {
     ) -> InvariantResult {
         let must_wait = (world.expects_all || world.silent_seeds_refuse) && world.size() > 1;
         match event {
-            EngineEvent::Bootstrapped(_) if must_wait && world.count_reached(i) == 0 => {
-                Err(format!("node {i} is ready, and has met no other node"))
-            }
+            EngineEvent::Bootstrapped(_) if must_wait && world.count_reached(i) == 0 => Err(
+                format!("node {i} became ready without reaching any other node"),
+            ),
             _ => Ok(()),
         }
     }
@@ -44,10 +44,10 @@ impl Invariant for LastResort {
             let reaches_all = (0..size).all(|j| j == i || world.quiet_between(i, j) >= SETTLE_TIME);
             let primary = node.engine.status().reachability.primary;
             if primary && 2 * reached.count() < size {
-                return Err(format!("node {i} is in a minority, and is preferred"));
+                return Err(format!("node {i} is in a minority, but is preferred"));
             }
             if !primary && reaches_all && world.vote_network.is_none() {
-                return Err(format!("node {i} reaches all nodes, and is not preferred"));
+                return Err(format!("node {i} reaches all nodes, but is not preferred"));
             }
         }
         Ok(())

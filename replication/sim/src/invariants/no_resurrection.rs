@@ -63,8 +63,8 @@ impl Invariant for NoResurrection {
         }
     }
 
-    /// When a node becomes ready, it must not have a live session whose end was acknowledged and is known to
-    /// other ready nodes.
+    /// When a node becomes ready, it must not have a live session whose logout was acknowledged and
+    /// is known to other ready nodes.
     fn on_event(
         &mut self,
         world: &World,
@@ -93,7 +93,7 @@ impl Invariant for NoResurrection {
                 && !node.store.is_destroyed(&session.key)
             {
                 return Err(format!(
-                    "node {i} is ready without the end of session {index}, which node {h} knew"
+                    "node {i} is ready without the tombstone of session {index}, which node {h} has"
                 ));
             }
         }
@@ -112,7 +112,7 @@ impl Invariant for NoResurrection {
             }
             for (i, node) in world.running() {
                 if !node.store.is_destroyed(&session.key) {
-                    return Err(format!("session {index} came back on node {i}"));
+                    return Err(format!("session {index} has no tombstone on node {i}"));
                 }
             }
         }
@@ -150,7 +150,7 @@ fn check_logout_replicated(
     let expires = session.body.hard_expiry < world.ticket_time() + 10_000;
     match world.running().find(|(_, peer)| lacks_tombstone(peer)) {
         Some((i, _)) if !expires => Err(format!(
-            "the logout of session {index} was answered as known to all, and node {i} does not know"
+            "the logout of session {index} was reported as complete, but node {i} has no tombstone"
         )),
         _ => Ok(()),
     }

@@ -98,7 +98,7 @@ impl Invariant for NothingLost {
                         if ticket.destroyed.is_none() || ledger.is_logout_requested(index) => {}
                     Some(_) => {
                         return Err(format!(
-                            "session {index} has ended on node {i}, and nobody ended it"
+                            "session {index} was destroyed on node {i} without a logout"
                         ));
                     }
                     None => return Err(format!("session {index} is lost on node {i}")),

@@ -37,7 +37,7 @@ impl Invariant for ReportedPositions {
                 {
                     let name = origin.node;
                     return Err(format!(
-                        "node {i} names place {position} in the stream of {name}, and lacks change {seq}"
+                        "node {i} reports position {position} in the stream of {name}, but lacks delta {seq}"
                     ));
                 }
             }

@@ -35,7 +35,7 @@ impl Invariant for RefreshTokens {
         let grace = world.refresh_grace_ms * MS;
         match &response.reply {
             Reply::Destroyed(_) if world.now < first + grace => Err(format!(
-                "grant {grant} was ended by token {presented}, which had been shown soon before"
+                "grant {grant} was ended by token {presented}, which was still within its grace period"
             )),
             Reply::Refreshed(TokenRotation::Next(next)) if next < presented => Err(format!(
                 "grant {grant} went back from token {presented} to {next}"
@@ -54,7 +54,7 @@ impl Invariant for RefreshTokens {
                     .is_some_and(|last| response.request.sent_at > last + grace + 3 * TOLERANCE);
                 if had_rotated && is_late {
                     Err(format!(
-                        "node {} had replaced token {presented} of grant {grant} long ago, and gave {next} for it",
+                        "node {} had replaced token {presented} of grant {grant} long ago, but still exchanged it for {next}",
                         response.request.node
                     ))
                 } else {

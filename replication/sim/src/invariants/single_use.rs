@@ -46,7 +46,7 @@ impl Invariant for SingleUse {
         let accepted = ticket.accepted.contains_key(claim);
         if accepted && in_window && matches!(outcome, ClaimOutcome::Lost) {
             return Err(format!(
-                "claim {claim} of ticket {index} was let in, and refused as used when it was sent again"
+                "claim {claim} of ticket {index} succeeded, but its retry was refused"
             ));
         }
         if let ClaimOutcome::Won(body) | ClaimOutcome::Replayed(body) = outcome
@@ -66,7 +66,7 @@ impl Invariant for SingleUse {
     ) -> InvariantResult {
         match event {
             EngineEvent::DecidedConflict(TicketKey(key)) => Err(format!(
-                "node {node} heard of two decided claims of one ticket ({:02x}{:02x})",
+                "node {node} saw two decided claims of one ticket ({:02x}{:02x})",
                 key[0], key[1]
             )),
             _ => Ok(()),

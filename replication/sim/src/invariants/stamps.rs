@@ -75,7 +75,7 @@ impl Monotonicity {
 /// Checks that `current` includes everything in `before`.
 fn check_monotonic(before: &Entry, current: Option<&Entry>) -> InvariantResult {
     let Some(current) = current else {
-        return Err("an entry was forgotten before its end".into());
+        return Err("an entry was deleted before it expired".into());
     };
     let mut joined = current.clone();
     if joined.join(before).changed {
@@ -98,7 +98,7 @@ impl Invariant for Monotonicity {
     ) -> InvariantResult {
         match event {
             EngineEvent::Fenced => Err(format!(
-                "node {node} was told to exit, and its memory never went back"
+                "node {node} was fenced, although its state was never rolled back"
             )),
             _ => Ok(()),
         }

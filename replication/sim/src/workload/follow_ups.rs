@@ -73,7 +73,8 @@ impl Workload {
         }
     }
 
-    /// One claim, and a little later another one that a proxy sends to several nodes at once.
+    /// Schedules one claim, and shortly afterwards a competing one that a reverse proxy sends to
+    /// several nodes at once.
     fn schedule_contention(&mut self, world: &World, ticket: usize, first: u64) {
         if self.random.once_in(2) {
             return self.schedule_dueling_claims(world, ticket, first);

@@ -76,7 +76,8 @@ impl Workload {
         let in_grace = world.now < first + world.refresh_grace_ms * MS;
         if has_grant(node) {
             times.push(world.now);
-            // A stopped node answers when it continues.
+            // A suspended node handles the request only when it resumes, possibly after the grace
+            // period.
             if !in_grace || world.is_frozen(node) {
                 let session = &mut self.ledger.sessions[grant];
                 session.logout_requested.get_or_insert(world.now);

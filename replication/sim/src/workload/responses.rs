@@ -17,8 +17,8 @@ const MAX_RECORDED_USES: usize = 8;
 /// between nodes.
 const LONG_LIVED_MS: u64 = 7_000_000;
 
-/// The peers that a node believes alive. A stopped process handles a request when it continues, and may believe by then that all
-/// others are dead.
+/// The peers that a node believes alive. A suspended process handles a request when it resumes, and
+/// may believe by then that all others are dead.
 pub(crate) fn believed_alive(world: &World, i: usize) -> Vec<Member> {
     let node = world.nodes[i].as_ref().filter(|_| !world.is_frozen(i));
     let peers = node.into_iter().flat_map(|node| node.engine.status().peers);

@@ -2,7 +2,7 @@
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test that gets another kind of answer has failed"
+    reason = "an unexpected reply fails the test"
 )]
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl World {
 
     /// Runs the world until the reply to a command arrives.
     pub fn wait_for_reply(&mut self, command_id: u64) -> Reply {
-        self.run_until("an answer", |w| w.replies.contains_key(&command_id));
+        self.run_until("a reply", |w| w.replies.contains_key(&command_id));
         self.replies.remove(&command_id).unwrap()
     }
 
@@ -203,7 +203,7 @@ impl World {
         match self.wait_for_reply(command_id) {
             Reply::Refreshed(TokenRotation::Next(next)) => Some(next),
             Reply::Refreshed(TokenRotation::Ended) | Reply::Destroyed(_) => None,
-            other => panic!("not an answer to a refresh token: {other:?}"),
+            other => panic!("unexpected reply to a refresh: {other:?}"),
         }
     }
 
@@ -223,11 +223,11 @@ impl World {
     pub fn wait_for_claim(&mut self, command_id: u64) -> ClaimOutcome {
         match self.wait_for_reply(command_id) {
             Reply::Claimed(outcome) => outcome,
-            other => panic!("not an answer to a claim: {other:?}"),
+            other => panic!("unexpected reply to a claim: {other:?}"),
         }
     }
 
-    /// Starts to end a session without waiting for the answer.
+    /// Starts a logout without waiting for the answer.
     pub fn start_logout(&mut self, i: usize, session: TicketKey) -> u64 {
         let hard_expiry = WALL_START.to_ticket_time(0) + self.now / 1_000 + 28_800_000;
         let destroy = Command::Destroy {

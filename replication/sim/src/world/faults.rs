@@ -41,7 +41,7 @@ impl World {
 
     fn start_with(&mut self, i: usize, incarnation: Incarnation, store: Arc<TicketStore>) {
         self.trace.log(self.now, || format!("start {i}"));
-        assert!(self.nodes[i].is_none(), "node {i} runs already");
+        assert!(self.nodes[i].is_none(), "node {i} is already running");
         self.last_process += 1;
         let member = Member {
             node: Self::name(i),
@@ -103,7 +103,7 @@ impl World {
         self.disturb_node(i, self.now);
     }
 
-    /// Ends a process and its memory. Messages that it has sent still arrive.
+    /// Kills a process, which loses its state. Messages that it has sent still arrive.
     pub fn crash(&mut self, i: usize) {
         self.trace.log(self.now, || format!("crash {i}"));
         if self.nodes[i].take().is_some() {
@@ -121,7 +121,7 @@ impl World {
         self.gossip(at, false);
     }
 
-    /// Stops a process for a while, like SIGSTOP. Its clock goes on.
+    /// Stops a process for a while, like SIGSTOP. Its clock keeps running.
     pub fn freeze(&mut self, i: usize, micros: u64) {
         self.trace
             .log(self.now, || format!("stop {i} for {} ms", micros / MS));
@@ -210,8 +210,8 @@ impl World {
         self.disturb(a, b, self.now);
     }
 
-    /// Nothing gets from `a` to `b`. The node that receives nothing notices this soon; the other one may
-    /// never notice.
+    /// Drops all messages from `a` to `b`. The node that receives nothing notices this soon; the
+    /// other one may never notice.
     pub fn cut_one_way(&mut self, a: usize, b: usize) {
         self.trace.log(self.now, || format!("cut {a} to {b}"));
         self.cut.insert((a, b));
@@ -285,7 +285,8 @@ impl World {
         self.now.saturating_sub(last.copied().unwrap_or(0))
     }
 
-    /// How long nothing has disturbed two nodes and their link; 0 while something does.
+    /// Returns the time since the last fault that affected two nodes or their link, or 0 during
+    /// one.
     pub fn quiet_between(&self, a: usize, b: usize) -> u64 {
         let is_lossy = self.network.loss > 0
             || self.degraded_paths.contains_key(&(a, b))

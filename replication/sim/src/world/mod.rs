@@ -159,7 +159,7 @@ type ConfigTuner = Box<dyn Fn(&mut Config) + Send>;
 pub struct World {
     /// The nodes by number; `None` if a node does not run.
     pub nodes: Vec<Option<SimNode>>,
-    /// The present time, microseconds.
+    /// The current time, microseconds.
     pub now: u64,
     /// How the network behaves.
     pub network: NetworkProfile,
@@ -175,7 +175,7 @@ pub struct World {
     pub skew_ms: Vec<i64>,
     /// How long each machine was frozen without its clocks advancing.
     pub frozen_micros: Vec<u64>,
-    /// How much faster each node's clock runs, millionths.
+    /// How much faster each node's clock runs, in parts per million.
     pub drift_ppm: Vec<i64>,
     /// The newest wire version of each node from its next start on.
     pub wire: Vec<WireVersion>,
@@ -187,11 +187,11 @@ pub struct World {
     pub voter_disks: Vec<Option<VoterRecord>>,
     /// The longest round of voter reconfiguration, microseconds.
     pub max_voter_round: u64,
-    /// Length of a step of one-time codes, milliseconds.
+    /// The length of a TOTP time step, milliseconds.
     pub step_ms: u64,
     /// Whether nodes expect the whole cluster from their next start on.
     pub expects_all: bool,
-    /// Whether a seed that has not answered counts as one that has refused.
+    /// Whether silent seed nodes are reported to the engine as refusing.
     pub silent_seeds_refuse: bool,
     /// Whether voters ask for vote reports from their next start on. An older release does not.
     pub recovers_votes: bool,
@@ -227,7 +227,7 @@ pub struct World {
     /// Links that are up, with the process that made them.
     links_up: BTreeSet<(usize, usize, ProcessId)>,
     next_command: u64,
-    /// Stopped processes, from when until when. All their events wait.
+    /// The start and end of each process's suspension. Its events are delayed until the end.
     frozen: BTreeMap<usize, (u64, u64)>,
     /// When the link between two nodes was last disturbed.
     disturbed: Vec<Vec<u64>>,
@@ -311,7 +311,7 @@ impl World {
 
     /// A node's name.
     pub fn name(i: usize) -> NodeName {
-        #[expect(clippy::unwrap_used, reason = "a number makes a name")]
+        #[expect(clippy::unwrap_used, reason = "generated node names are valid")]
         NodeName::parse(&format!("node-{i}")).unwrap()
     }
 
@@ -348,7 +348,7 @@ impl World {
         WALL_START + self.now / 1_000
     }
 
-    /// The present ticket time.
+    /// The current ticket time.
     pub fn ticket_time(&self) -> TicketTime {
         let times = self
             .running()
@@ -542,7 +542,7 @@ impl World {
             .is_some_and(|node| node.process == process)
     }
 
-    /// Lets time pass.
+    /// Runs the simulation for `micros`.
     pub fn run_for(&mut self, micros: u64) {
         let end = self.now + micros;
         while self.next_at().is_some_and(|at| at <= end) {
@@ -551,18 +551,18 @@ impl World {
         self.now = end;
     }
 
-    /// Lets time pass until `done` returns true, at most two minutes.
+    /// Runs the simulation until `done` returns true, at most two minutes.
     ///
     /// # Panics
-    /// If that time is over, because the test has failed.
+    /// Panics on timeout.
     pub fn run_until(&mut self, description: &str, done: impl FnMut(&Self) -> bool) {
         self.run_until_within(120_000 * MS, description, done);
     }
 
-    /// Lets time pass until `done` returns true, at most this many microseconds.
+    /// Runs the simulation until `done` returns true, at most this many microseconds.
     ///
     /// # Panics
-    /// If that time is over, because the test has failed.
+    /// Panics on timeout.
     #[expect(clippy::panic, reason = "a test fails by panicking")]
     pub fn run_until_within(
         &mut self,
@@ -575,7 +575,7 @@ impl World {
             if self.now >= end || !self.step() {
                 let difference = self.describe_differences();
                 let seed = self.seed;
-                panic!("seed {seed}: not in time: {description}\n{difference}");
+                panic!("seed {seed}: timed out waiting for: {description}\n{difference}");
             }
         }
     }

@@ -41,7 +41,7 @@ pub const RELIABLE_NETWORK: NetworkProfile = NetworkProfile {
     late: 0,
 };
 
-/// One message in twenty is lost, one in twenty is repeated, and most are overtaken.
+/// One message in twenty is lost, one in twenty is duplicated, and most are reordered.
 pub const LOSSY_NETWORK: NetworkProfile = NetworkProfile {
     delay: (100, 30_000),
     loss: 50,
@@ -155,13 +155,15 @@ impl World {
 
     #[expect(
         clippy::expect_used,
-        reason = "what was encoded decodes, or the wire is broken"
+        reason = "a decoding failure is a bug in the codec"
     )]
     pub(super) fn deliver(&mut self, from: &Sender, to: usize, bytes: &[u8]) {
         self.trace
             .hash_event(&[self.now, to as u64, from.process], String::new);
         self.trace.hash_bytes(bytes);
-        for message in codec::decode::<Vec<PeerMessage>>(bytes).expect("what was encoded decodes") {
+        for message in
+            codec::decode::<Vec<PeerMessage>>(bytes).expect("an encoded message can be decoded")
+        {
             assert!(
                 message.is_valid(),
                 "an engine sends only messages within the limits"

@@ -25,7 +25,7 @@ pub struct SimNode {
     pub member: Member,
     /// Events that it has reported.
     pub events: Vec<EngineEvent>,
-    /// The number of this process start.
+    /// Identifies this process. It changes at each restart.
     pub process: ProcessId,
     /// When it started.
     pub started: u64,
@@ -112,7 +112,7 @@ impl SimNode {
         self.head_history.get(index).map(|(_, mono)| *mono)
     }
 
-    /// Removes and returns the reported events, so that a long run does not collect them.
+    /// Removes and returns the reported events, so that they do not accumulate in a long run.
     pub fn take_events(&mut self) -> Vec<EngineEvent> {
         self.processed_events = 0;
         std::mem::take(&mut self.events)

@@ -13,10 +13,13 @@ impl World {
     /// A running node.
     ///
     /// # Panics
-    /// If it does not run.
-    #[expect(clippy::expect_used, reason = "the caller knows that it runs")]
+    /// Panics if the node is not running.
+    #[expect(
+        clippy::expect_used,
+        reason = "the caller guarantees that the node is running"
+    )]
     pub fn node(&self, i: usize) -> &SimNode {
-        self.nodes[i].as_ref().expect("the node runs")
+        self.nodes[i].as_ref().expect("the node is running")
     }
 
     /// All nodes that run, with their numbers.

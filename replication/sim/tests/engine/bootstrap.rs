@@ -21,7 +21,7 @@ fn restarted_node_has_all_sessions_when_ready() {
         for session in &sessions {
             assert!(
                 world.node(1).store.find(session).is_some(),
-                "seed {seed}: a hole"
+                "seed {seed}: a session is missing"
             );
         }
     }
@@ -36,11 +36,11 @@ fn crashed_donor_is_replaced() {
         world.run_for(2_500 * MS);
         world.start(1);
         let has_progress = |w: &World| w.node(1).engine.status().bootstrap.shards > 20;
-        world.run_until("filling is under way", has_progress);
+        world.run_until("the bootstrap is in progress", has_progress);
         let progress = world.node(1).engine.status().bootstrap;
         assert!(progress.remaining.is_some_and(|left| left > 0) && !progress.done);
         world.crash(0);
-        world.run_until("it is ready", |w| w.is_ready(1));
+        world.run_until("the node is ready", |w| w.is_ready(1));
         for session in &sessions {
             assert!(world.node(1).store.find(session).is_some(), "seed {seed}");
         }
@@ -61,7 +61,7 @@ fn final_comparison_does_not_wait_for_a_frozen_donor() {
         });
         assert!(!world.is_ready(1), "seed {seed}");
         world.freeze(0, 20_000 * MS);
-        world.run_until_within(2_500 * MS, "it is ready", |w| w.is_ready(1));
+        world.run_until_within(2_500 * MS, "the node is ready", |w| w.is_ready(1));
         for session in &sessions {
             assert!(world.node(1).store.find(session).is_some(), "seed {seed}");
         }
@@ -86,7 +86,7 @@ fn last_survivor_bootstraps_all_others() {
     assert_eq!(
         world.issue(0, sessions[1]).view.len(),
         3,
-        "views are whole again"
+        "views have three members again"
     );
 }
 
@@ -100,7 +100,7 @@ fn bootstrap_resumes_when_the_only_donor_returns() {
         world.run_for(2_500 * MS);
         world.start(1);
         let shards = |w: &World| w.node(1).engine.status().bootstrap.shards;
-        world.run_until("filling is under way", |w| shards(w) > 20);
+        world.run_until("the bootstrap is in progress", |w| shards(w) > 20);
         let before = shards(&world);
         let late = world.log_in(0);
         if link_breaks {
@@ -114,12 +114,15 @@ fn bootstrap_resumes_when_the_only_donor_returns() {
             world.heal();
         }
         while !world.is_ready(1) {
-            assert!(shards(&world) >= before, "seed {seed}: begun again");
+            assert!(
+                shards(&world) >= before,
+                "seed {seed}: the bootstrap restarted"
+            );
             world.run_for(MS);
         }
         for session in sessions.iter().chain([&late]) {
             let found = world.node(1).store.find(session);
-            assert!(found.is_some(), "seed {seed}: a hole");
+            assert!(found.is_some(), "seed {seed}: a session is missing");
         }
     }
 }
@@ -156,8 +159,12 @@ fn partial_bootstrap_does_not_revive_ended_sessions() {
             assert!(world.step());
         }
         world.cut(0, 1);
-        world.run_until("it goes on alone", |w| w.is_ready(1));
-        assert_eq!(live_count(&world), 0, "seed {seed}: sessions came back");
+        world.run_until("it is ready without peers", |w| w.is_ready(1));
+        assert_eq!(
+            live_count(&world),
+            0,
+            "seed {seed}: ended sessions were revived"
+        );
         world.log_in(1);
     }
 }
@@ -201,7 +208,7 @@ fn bootstrap_merges_both_sides_of_a_cut_link() {
             world.network.delay = (100, 100 * MS);
         }
         world.start(0);
-        world.run_until("it is ready", |w| w.is_ready(0));
+        world.run_until("the node is ready", |w| w.is_ready(0));
         assert!(world.node(0).store.is_destroyed(&session), "seed {seed}");
     }
 }
@@ -224,14 +231,14 @@ fn bootstrap_compares_with_a_peer_whose_vote_was_lost() {
             (Some(RELIABLE_NETWORK), Some(RELIABLE_NETWORK));
         world.network.delay = (100, 100 * MS);
         world.start(0);
-        world.run_until("it is linked", |w| w.linked(0, 2));
+        world.run_until("node 0 is linked to node 2", |w| w.linked(0, 2));
         for claim in 0..100 {
             if !world.is_ready(0) {
                 world.start_claim(0, &ticket.id, claim);
                 world.run_for(5 * MS);
             }
         }
-        world.run_until("it is ready", |w| w.is_ready(0));
+        world.run_until("the node is ready", |w| w.is_ready(0));
         assert!(world.node(0).store.has_body(&session), "seed {seed}");
     }
 }
@@ -245,13 +252,13 @@ fn silent_peer_delays_bootstrap_only_briefly() {
     let silent = world.node(0).member.clone();
     world.freeze(0, 60_000 * MS);
     world.start(1);
-    world.run_until("it is linked with the other", |w| {
+    world.run_until("node 1 is linked to node 2", |w| {
         w.node(1).engine.status().peers.iter().any(|p| p.link)
     });
     let linked = world.now;
     world.input(1, Input::LinkUp(silent));
     world.input(1, Input::Seeds(castor_engine::SeedStatus::default()));
-    world.run_until("it is ready", |w| w.is_ready(1));
+    world.run_until("the node is ready", |w| w.is_ready(1));
     assert!(world.node(1).store.find(&session).is_some());
     let waited = world.now - linked;
     assert!((700 * MS..2_100 * MS).contains(&waited), "{waited}");
@@ -269,7 +276,7 @@ fn ticket_from_a_newly_ready_node_is_valid_everywhere() {
                 world.crash(i);
                 world.run_for(3_000 * MS);
                 world.start(i);
-                world.run_until_within(10_000 * MS, "it is ready", |w| w.is_ready(i));
+                world.run_until_within(10_000 * MS, "the node is ready", |w| w.is_ready(i));
                 let ticket = world.issue(i, session);
                 let outcome = world.claim((i + 1) % size, &ticket.id, 1);
                 assert!(

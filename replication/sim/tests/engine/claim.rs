@@ -74,16 +74,10 @@ fn concurrent_claims_on_a_lossy_network_have_at_most_one_winner() {
             .into_iter()
             .filter(|number| is_valid(&world.wait_for_claim(*number)))
             .count();
-        assert!(
-            valid <= 1,
-            "seed {seed}: {valid} claims were answered valid"
-        );
+        assert!(valid <= 1, "seed {seed}: {valid} claims succeeded");
         winners += valid;
     }
-    assert!(
-        winners > 150,
-        "only {winners} of 200 tickets found a winner"
-    );
+    assert!(winners > 150, "only {winners} of 200 tickets had a winner");
 }
 
 #[test]
@@ -101,7 +95,7 @@ fn retried_claim_gets_the_same_outcome_at_another_node() {
         let late = world.claim(0, &ticket.id, 9);
         assert!(
             matches!(late, ClaimOutcome::Lost),
-            "after five seconds: {late:?}"
+            "a retry after five seconds must fail: {late:?}"
         );
     }
 }

@@ -107,7 +107,10 @@ fn second_node_adopts_the_date_of_the_first() {
         advance_to_mid_step(&mut world);
         assert_codes_work_everywhere(&mut world, &format!("off by {skew_ms} ms"));
         let warns = |i| !world.node(i).engine.status().clock_ok;
-        assert!(warns(0) && warns(1), "neither knows which one is right");
+        assert!(
+            warns(0) && warns(1),
+            "both nodes must report the clock skew"
+        );
         // Restart the voter with a skewed clock.
         world.crash(0);
         world.skew_ms = vec![skew_ms, 0];
@@ -115,7 +118,7 @@ fn second_node_adopts_the_date_of_the_first() {
         world.start(0);
         world.run_for(VOTING_DELAY);
         advance_to_mid_step(&mut world);
-        assert_codes_work_everywhere(&mut world, "the voter is wrong");
+        assert_codes_work_everywhere(&mut world, "the voter's clock is skewed");
     }
 }
 
@@ -164,12 +167,12 @@ fn clock_step_on_all_hosts_changes_the_date_but_not_lifetimes() {
             let castor_engine::Reply::Created(Ok(short)) = world.wait_for_reply(short) else {
                 panic!("not created");
             };
-            // One host after the other is set to the right time.
+            // Correct the host clocks one at a time.
             for i in 0..size {
                 world.skew_ms[i] = 0;
                 world.run_for(400 * MS);
             }
-            let label = format!("{size} nodes, off by {skew_ms} ms, tell the right time");
+            let label = format!("{size} nodes, off by {skew_ms} ms: all dates are correct");
             world.run_until_within(8 * SECOND, &label, all_dates_correct);
             assert!(all_ready(&world), "{size} nodes, {skew_ms} ms");
             assert_session_works_everywhere(&mut world, session);
@@ -177,7 +180,7 @@ fn clock_step_on_all_hosts_changes_the_date_but_not_lifetimes() {
             world.run_for(60 * SECOND);
             assert!(
                 !is_live(&world, size - 1, &short.body.key()),
-                "it ends in time"
+                "the short session must expire on time"
             );
         }
     }
@@ -194,9 +197,10 @@ fn date_is_corrected_once_a_majority_has_correct_clocks() {
                 world.run_for(3 * SECOND);
                 world.skew_ms[i] = 0;
                 world.start(i);
-                world.run_until_within(10 * SECOND, "it is ready", |w| w.is_ready(i));
+                world.run_until_within(10 * SECOND, "the node is ready", |w| w.is_ready(i));
                 if 2 * (i + 1) > size {
-                    let label = format!("{size} nodes, {skew_ms} ms: most are right");
+                    let label =
+                        format!("{size} nodes, {skew_ms} ms: the date follows the majority");
                     world.run_until_within(2 * SECOND, &label, all_dates_correct);
                 }
                 assert_session_works_everywhere(&mut world, session);
@@ -218,13 +222,13 @@ fn single_skewed_clock_affects_neither_tickets_nor_dates() {
         world.crash(1);
         world.run_for(3 * SECOND);
         world.start(1);
-        world.run_until_within(10 * SECOND, "it is ready", |w| w.is_ready(1));
-        world.run_until_within(SECOND, "it is not believed", all_dates_correct);
+        world.run_until_within(10 * SECOND, "the node is ready", |w| w.is_ready(1));
+        world.run_until_within(SECOND, "the skewed clock is ignored", all_dates_correct);
         assert_session_works_everywhere(&mut world, session);
         let warns = |w: &World| !w.node(1).engine.status().clock_ok;
-        world.run_until_within(8 * SECOND, "it is said", warns);
+        world.run_until_within(8 * SECOND, "the skew is reported", warns);
         world.skew_ms[1] = 0;
-        world.run_until_within(8 * SECOND, "all are right", all_dates_correct);
+        world.run_until_within(8 * SECOND, "all dates are correct", all_dates_correct);
     }
 }
 
@@ -245,7 +249,9 @@ fn isolated_node_adopts_the_cluster_time_on_rejoining() {
         (0..last).for_each(|i| world.cut(i, last));
         world.skew_ms[last] = skew_ms;
         world.start(last);
-        world.run_until_within(30 * SECOND, "it serves alone", |w| w.is_ready(last));
+        world.run_until_within(30 * SECOND, "the isolated node is ready", |w| {
+            w.is_ready(last)
+        });
         let new = world.log_in(last);
         world.run_for(SECOND);
         world.heal();
@@ -258,8 +264,8 @@ fn isolated_node_adopts_the_cluster_time_on_rejoining() {
             });
             all_ready(w) && high - low < 2_000
         };
-        world.run_until_within(30 * SECOND, "all have one time", in_sync);
-        assert_eq!(world.node(0).process, 1, "the first goes on");
+        world.run_until_within(30 * SECOND, "all nodes agree on the ticket time", in_sync);
+        assert_eq!(world.node(0).process, 1, "node 0 must not restart");
         world.run_for(5 * SECOND);
         assert_session_works_everywhere(&mut world, old);
         assert_session_works_everywhere(&mut world, new);
@@ -280,7 +286,7 @@ fn suspending_a_majority_does_not_extend_lifetimes() {
     (0..2).for_each(|i| world.freeze_machine(i, 1_800 * SECOND));
     world.run_for(1_801 * SECOND);
     world.run_until_within(30 * SECOND, "all are ready", all_ready);
-    assert_eq!(world.node(2).process, 3, "who went on goes on");
+    assert_eq!(world.node(2).process, 3, "node 2 must not restart");
     for i in 0..3 {
         assert!(!is_live(&world, i, &short.body.key()), "on node {i}");
     }

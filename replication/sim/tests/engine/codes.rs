@@ -42,10 +42,13 @@ fn code_is_accepted_once_with_a_short_retry_window() {
         let late = world.use_code(2, code, 1);
         assert!(
             matches!(late, ClaimOutcome::Lost),
-            "as with tickets: {late:?}"
+            "a late retry must fail: {late:?}"
         );
         let other = current_code(&world, 0, 2);
-        assert!(is_valid(&world.use_code(2, other, 2)), "of somebody else");
+        assert!(
+            is_valid(&world.use_code(2, other, 2)),
+            "another user's code"
+        );
     }
 }
 
@@ -133,7 +136,7 @@ fn used_code_stays_used_when_all_clocks_go_back() {
     world.run_for(90_000 * MS);
     world.skew_ms.fill(-120_000);
     let is_current = |w: &World| (0..3).all(|i| w.code_step(i) == code.step);
-    world.run_until("the code is shown again", is_current);
+    world.run_until("the code is current again", is_current);
     let outcome = world.use_code(1, code, 2);
     assert!(!is_valid(&outcome), "{outcome:?}");
     world.run_for(30_000 * MS);
@@ -181,5 +184,8 @@ fn nodes_with_different_voter_lists_do_not_vote_together() {
     let code = current_code(&world, 0, 1);
     let outcome = world.use_code(0, code, 1);
     assert!(matches!(outcome, ClaimOutcome::NoQuorum), "{outcome:?}");
-    assert!(is_valid(&world.use_code(1, code, 2)), "nodes 1 and 2 agree");
+    assert!(
+        is_valid(&world.use_code(1, code, 2)),
+        "nodes 1 and 2 have the same voter list"
+    );
 }

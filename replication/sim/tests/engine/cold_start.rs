@@ -41,7 +41,7 @@ fn partitioned_halves_converge() {
     world.log_out(1, left[0]);
     world.heal();
     let healed = world.now;
-    world.run_until("all nodes are equal", World::converged);
+    world.run_until("all nodes converge", World::converged);
     assert!(world.now - healed < 10_000 * MS, "{}", world.now - healed);
     assert!(
         right
@@ -66,7 +66,7 @@ fn brief_link_loss_does_not_cause_a_cold_start() {
             world.input(1, Input::LinkDown(donor.clone()));
         }
         world.run_for(300 * MS);
-        assert!(!world.is_ready(1), "seed {seed}: ready with a part");
+        assert!(!world.is_ready(1), "seed {seed}: ready with partial data");
         for donor in donors {
             world.input(1, Input::LinkUp(donor));
         }
@@ -87,7 +87,7 @@ fn unresponsive_linked_peer_is_abandoned_after_the_wait() {
     world.freeze(2, 2_000 * MS);
     world.run_for(2_000 * MS);
     let thawed = world.now;
-    world.run_until("it is ready again", |w| w.is_ready(2));
+    world.run_until("the node is ready again", |w| w.is_ready(2));
     let waited = world.now - thawed;
     assert!((4_900 * MS..12_000 * MS).contains(&waited), "{waited}");
 }
@@ -124,7 +124,7 @@ fn restore_keeps_live_sessions_and_tombstones() {
         let mut world = World::new(3, seed);
         let (live, ended) = (world.log_in(0), world.log_in(1));
         world.log_out(2, ended);
-        world.run_until("all agree", World::converged);
+        world.run_until("all nodes converge", World::converged);
         let snapshots: Vec<Vec<Entry>> = (0..3)
             .map(|i| {
                 let mut entries = Vec::new();
@@ -138,7 +138,10 @@ fn restore_keeps_live_sessions_and_tombstones() {
         let mut world = World::empty(3, seed + 100, |config| config.wait_for_restore = true);
         (0..3).for_each(|i| world.start(i));
         world.run_for(20_000 * MS);
-        assert!((0..3).all(|i| !world.is_ready(i)), "seed {seed}: they wait");
+        assert!(
+            (0..3).all(|i| !world.is_ready(i)),
+            "seed {seed}: ready before the restore"
+        );
         // Node 2 has lost its disk.
         for (i, entries) in snapshots.into_iter().take(2).enumerate() {
             world.command(
@@ -159,7 +162,7 @@ fn restore_keeps_live_sessions_and_tombstones() {
             );
         }
         world.run_until("all are ready", |w| (0..3).all(|i| w.is_ready(i)));
-        world.run_until("all agree", World::converged);
+        world.run_until("all nodes converge", World::converged);
         for i in 0..3 {
             let store = &world.node(i).store;
             assert!(
@@ -169,7 +172,7 @@ fn restore_keeps_live_sessions_and_tombstones() {
             );
             assert!(
                 store.is_destroyed(&ended),
-                "seed {seed}: back from the dead"
+                "seed {seed}: an ended session was revived"
             );
         }
     }

@@ -31,7 +31,7 @@ fn rolling_restart_with_drain_loses_no_ticket() {
         world.crash(node);
         world.run_for(2_000 * MS);
         world.start(node);
-        world.run_until("it is back", |w| w.is_ready(node));
+        world.run_until("the restarted node is ready", |w| w.is_ready(node));
         world.run_for(1_000 * MS);
     }
     assert_eq!(refused, 0);
@@ -54,7 +54,7 @@ fn drain_waits_until_outstanding_tickets_expire() {
     let elapsed = world.now - started;
     assert!(
         (9_000 * MS..13_000 * MS).contains(&elapsed),
-        "{elapsed}: the life of a service ticket"
+        "{elapsed}: expected about one service ticket lifetime"
     );
 }
 

@@ -88,11 +88,17 @@ fn counters_converge_despite_message_loss() {
         // Nodes 0 and 1 are partitioned, so node 2 relays their counters.
         world.network = RELIABLE_NETWORK;
         world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
-        assert!(counters_agree(&world), "seed {seed}: behind a cut");
+        assert!(
+            counters_agree(&world),
+            "seed {seed}: counters differ during the partition"
+        );
         assert!(!counters(&world, 0).is_empty());
         world.heal();
         world.run_for(2 * FAILURE_SYNC_INTERVAL + SECOND);
-        assert!(counters_agree(&world), "seed {seed}: healed");
+        assert!(
+            counters_agree(&world),
+            "seed {seed}: counters differ after the partition"
+        );
         let total: u32 = counters(&world, 0)
             .iter()
             .map(|(_, failed)| failed.count)
@@ -110,8 +116,10 @@ fn restarted_node_recovers_its_own_counts() {
     world.run_for(50 * MS);
     world.crash(1);
     world.start(1);
-    world.run_until("it is back", |w| w.is_ready(1));
-    world.run_until_within(2 * SECOND, "it knows", |w| tally(w, 1, 7).failures == 4);
+    world.run_until("the restarted node is ready", |w| w.is_ready(1));
+    world.run_until_within(2 * SECOND, "the counts are recovered", |w| {
+        tally(w, 1, 7).failures == 4
+    });
     fail_login(&mut world, 1, 7);
     world.run_for(50 * MS);
     assert!((0..3).all(|node| tally(&world, node, 7).failures == 5));
@@ -132,10 +140,14 @@ fn counter_limit_is_enforced() {
     world.run_for(2 * FAILURE_SYNC_INTERVAL);
     assert!(
         counters_agree(&world),
-        "which ones are kept does not depend on the order"
+        "eviction must not depend on the order of arrival"
     );
     assert_eq!(counters(&world, 0).len(), LIMIT);
-    assert_eq!(tally(&world, 2, 599).failures, 1, "the newest is kept");
+    assert_eq!(
+        tally(&world, 2, 599).failures,
+        1,
+        "the newest counter is kept"
+    );
     let evicted = |node| world.node(node).stats.failures_evicted.load(Relaxed);
     assert!((0..3).all(|node| evicted(node) >= 600 - LIMIT as u64));
 }

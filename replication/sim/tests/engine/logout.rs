@@ -67,7 +67,7 @@ fn logout_lists_services_just_visited_at_other_nodes() {
                     .any(|(_, service)| service.url == url);
                 assert!(
                     listed,
-                    "seed {seed}: {url} got a ticket and would not be told"
+                    "seed {seed}: {url} got a ticket and would get no logout request"
                 );
             }
         }
@@ -146,7 +146,7 @@ fn visits_reach_nodes_outside_the_view_in_batches() {
         let voter = last.view.contains(&world.node(i).member);
         assert_eq!(has_visit(&world, i, last.id.as_str()), voter, "node {i}");
     }
-    assert_eq!(sent(&world), before, "they gather");
+    assert_eq!(sent(&world), before, "deltas are batched");
     world.run_for(300 * MS);
     assert!((0..5).all(|i| has_visit(&world, i, last.id.as_str())));
 }
@@ -202,7 +202,7 @@ fn logout_is_relayed_around_a_cut_link() {
     world.cut(0, 2);
     let destroyed = world.log_out(0, session);
     assert_eq!(destroyed.missing, 1);
-    world.run_until("the neighbour passes it on", |w| {
+    world.run_until("node 1 relays the logout", |w| {
         w.node(2).store.is_destroyed(&session)
     });
 }
@@ -216,7 +216,7 @@ fn logout_is_relayed_around_a_long_dead_link() {
     let destroyed = world.log_out(0, session);
     assert_eq!(destroyed.missing, 1);
     let started = world.now;
-    world.run_until("the neighbour passes it on", |w| {
+    world.run_until("node 1 relays the logout", |w| {
         w.node(2).store.is_destroyed(&session)
     });
     assert!(
@@ -239,7 +239,7 @@ fn unreachable_peer_delays_only_the_first_login() {
     world.log_in(0);
     assert!(
         world.now - started < 10 * MS,
-        "the second sign-in waited for a peer known to lag"
+        "the second login waited for a peer known to lag"
     );
     assert_eq!(world.node(0).stats.create_partial.load(Relaxed), 2);
 }
@@ -281,7 +281,7 @@ fn session_used_on_another_node_is_not_idle() {
     world.run_for(700_000 * MS);
     assert!(
         world.node(2).store.find(&session).is_none(),
-        "forgotten after the grace"
+        "the session is removed after the grace period"
     );
 }
 
@@ -325,7 +325,7 @@ fn gossip_alone_does_not_trigger_a_logout_takeover() {
         assert_eq!(takeover_count(&world), 0, "seed {seed}");
         // A real crash still triggers the takeover, whether gossip or the link reports it first.
         world.crash(0);
-        world.run_until("somebody takes over", |w| takeover_count(w) > 0);
+        world.run_until("a node takes over the logout", |w| takeover_count(w) > 0);
         world.run_for(5_000 * MS);
         assert_eq!(takeover_count(&world), 1, "seed {seed}");
     }
@@ -367,7 +367,7 @@ fn logout_is_taken_over_once_when_its_owner_crashes() {
     let destroyed = world.log_out(0, session);
     assert_eq!(destroyed.services.len(), 1);
     world.crash(0);
-    world.run_until("somebody takes over", |w| takeover_count(w) > 0);
+    world.run_until("a node takes over the logout", |w| takeover_count(w) > 0);
     world.run_for(5_000 * MS);
     assert_eq!(takeover_count(&world), 1);
 }
@@ -389,7 +389,7 @@ fn relayed_logout_is_taken_over_once() {
         let session = world.log_in(0);
         world.issue(0, session);
         world.log_out(0, session);
-        world.run_until("the neighbour passes it on", |w| {
+        world.run_until("node 1 relays the logout", |w| {
             w.node(2).store.is_destroyed(&session)
         });
         world.run_for(3_000 * MS);
@@ -442,7 +442,7 @@ fn crash_of_the_relay_does_not_trigger_a_takeover() {
         world.issue(0, session);
         world.cut(0, 2);
         world.log_out(0, session);
-        world.run_until("the neighbour passes it on", |w| {
+        world.run_until("node 1 relays the logout", |w| {
             w.node(2).store.is_destroyed(&session)
         });
         world.heal();
@@ -585,7 +585,10 @@ fn expiry_notifies_services_once_if_configured() {
         world.issue(1, session);
         let unexpired = world.log_in(2);
         world.run_for(80_000 * MS);
-        assert!(world.node(0).store.entry(&session).is_none(), "forgotten");
+        assert!(
+            world.node(0).store.entry(&session).is_none(),
+            "the expired session is removed"
+        );
         assert!(world.node(0).store.entry(&unexpired).is_some());
         let events = world.nodes.iter().flatten().flat_map(|node| &node.events);
         let notified: Vec<_> = events
@@ -608,7 +611,7 @@ fn adopted_services_are_included_in_the_logout() {
     let services = world.node(1).store.services(&old);
     let number = world.command(1, Command::AdoptServices { key: new, services });
     world.wait_for_reply(number);
-    world.run_until("the others know", |w| {
+    world.run_until("all nodes have the adopted service", |w| {
         (0..3).all(|node| w.node(node).store.services(&new).len() == 1)
     });
     assert_eq!(world.log_out(2, new).services.len(), 1);

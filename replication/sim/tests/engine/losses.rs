@@ -86,7 +86,9 @@ fn interrupted_comparison_moves_to_the_next_peer() {
         world.run_until("node 2 compares", |w| partner(w).is_some());
         let partner = partner(&world).unwrap();
         world.crash(partner);
-        world.run_until_within(2 * SECOND, "node 2 has it", |w| has_session(w, 2, &session));
+        world.run_until_within(2 * SECOND, "node 2 has the session", |w| {
+            has_session(w, 2, &session)
+        });
         let round_repairs = |node| read_counter(&world, node, |stats| &stats.round_repairs);
         assert_eq!(
             round_repairs(2) + round_repairs(1 - partner),
@@ -102,10 +104,10 @@ fn session_spreads_after_its_only_recipient_also_crashes() {
         let (mut world, session, _) = crash_after_partial_replication(4, 1, seed);
         world.cut(0, 2);
         (0..3).for_each(|node| world.gossip_now(node));
-        world.run_until("node 1 has it", |w| has_session(w, 1, &session));
+        world.run_until("node 1 has the session", |w| has_session(w, 1, &session));
         world.crash(0);
         (1..3).for_each(|node| world.gossip_now(node));
-        world.run_until_within(5 * SECOND / 2, "node 2 has it", |w| {
+        world.run_until_within(5 * SECOND / 2, "node 2 has the session", |w| {
             has_session(w, 2, &session)
         });
         let round_repairs = |node| read_counter(&world, node, |stats| &stats.round_repairs);
@@ -144,7 +146,7 @@ fn visit_known_only_to_the_view_spreads_without_divergence() {
         world.crash(8);
         assert!(!world.converged(), "seed {seed}");
         world.start(8);
-        world.run_until_within(30 * SECOND, "all agree", World::converged);
+        world.run_until_within(30 * SECOND, "all nodes converge", World::converged);
         assert!((0..9).all(|node| read_counter(&world, node, |stats| &stats.diverged) == 0));
     }
 }

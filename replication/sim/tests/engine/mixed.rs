@@ -54,7 +54,7 @@ fn both_versions_repair_each_other_after_a_partition() {
         world.log_out(2, on_old[0]);
         world.network = LOSSY_NETWORK;
         world.heal();
-        world.run_until("all are equal", World::converged);
+        world.run_until("all nodes converge", World::converged);
         assert!(on_new.iter().all(|s| world.node(2).store.find(s).is_some()));
         assert!(on_old.iter().all(|s| world.node(0).store.has_body(s)));
         assert!((0..3).all(|i| world.node(i).store.is_destroyed(&on_old[0])));
@@ -83,7 +83,7 @@ fn old_node_drains_and_rejoins_upgraded() {
         let number = world.command(2, Command::Drain);
         world.wait_for_reply(number);
         assert!(is_valid(&world.claim(0, &ticket.id, 1)), "seed {seed}");
-        world.run_until("it is drained", |w| {
+        world.run_until("node 2 has drained", |w| {
             w.node(2)
                 .events
                 .iter()
@@ -93,14 +93,17 @@ fn old_node_drains_and_rejoins_upgraded() {
         world.run_for(2 * SECOND);
         world.wire[2] = V3;
         world.start(2);
-        world.run_until("it is back", |w| w.is_ready(2));
+        world.run_until("the restarted node is ready", |w| w.is_ready(2));
         assert!(
             sessions
                 .iter()
                 .all(|s| world.node(2).store.find(s).is_some())
         );
         world.run_for(10 * SECOND);
-        assert!(rounds(&world, 2) > 5, "it goes round like the others");
+        assert!(
+            rounds(&world, 2) > 5,
+            "it runs digest rounds like the others"
+        );
         let before = (rounds(&world, 0), rounds(&world, 1));
         world.run_for(10 * SECOND);
         assert!(rounds(&world, 0) > before.0 && rounds(&world, 1) > before.1);

@@ -87,7 +87,7 @@ fn resumed_node_waits_for_peers_that_appear_dead() {
                     ..
                 }
             ),
-            "seed {seed}: nobody is there who could say that it is unknown"
+            "seed {seed}: a lookup without peers must be incomplete"
         );
         for other in 0..2 {
             world.run_for(400 * MS);
@@ -196,7 +196,7 @@ fn fully_paused_cluster_resumes_within_100_ms() {
         (0..3).for_each(|i| world.freeze(i, 2_000 * MS));
         world.run_for(2_000 * MS);
         world.run_until("one has noticed", |w| (0..3).any(|i| !w.is_ready(i)));
-        world.run_until_within(100 * MS, "all have noticed and serve", |w| {
+        world.run_until_within(100 * MS, "all nodes have resumed", |w| {
             let paused = |i| w.node(i).stats.pauses.load(Relaxed) == 1;
             (0..3).all(|i| paused(i) && w.is_ready(i))
         });

@@ -36,7 +36,7 @@ fn gossip_marks_a_peer_absent_while_its_link_is_up() {
         world.run_for(1_500 * MS);
         assert!(
             peer_status(&world, 0, 1).present,
-            "seed {seed}: a pause alone tells nothing"
+            "seed {seed}: a pause must not mark the peer as absent"
         );
         gossip(&mut world, false);
         let gone = peer_status(&world, 0, 1);
@@ -56,7 +56,7 @@ fn heartbeat_reply_overrides_gossip() {
         gossip(&mut world, false);
         assert!(!peer_status(&world, 0, 1).present, "seed {seed}");
         let is_present = |w: &World| peer_status(w, 0, 1).present;
-        world.run_until("it has answered a heartbeat", is_present);
+        world.run_until("node 1 has answered a heartbeat", is_present);
         assert_eq!(peer_status(&world, 0, 1).alive, Some(false), "seed {seed}");
         gossip(&mut world, true);
         assert!(peer_status(&world, 0, 1).present, "seed {seed}");
@@ -77,7 +77,7 @@ fn linked_peer_is_present_before_gossip_knows_it() {
             let status = peer_status(w, 0, 1);
             status.link && status.member.as_ref() == Some(&member)
         };
-        world.run_until("the new one is linked", linked);
+        world.run_until("the new incarnation is linked", linked);
         let peer = peer_status(&world, 0, 1);
         assert!(peer.present, "seed {seed}: {peer:?}");
     }
@@ -135,7 +135,7 @@ fn only_an_absent_node_can_be_removed() {
     assert!(knows(&world, 0, 2));
 
     world.crash(2);
-    world.run_until("it is gone", |w| is_gone(w, 0, 2) && is_gone(w, 1, 2));
+    world.run_until("node 2 is absent", |w| is_gone(w, 0, 2) && is_gone(w, 1, 2));
     assert_eq!(
         remove(&mut world, 0, World::name(2)),
         MemberRemoval::Done(third.clone())
@@ -150,7 +150,7 @@ fn only_an_absent_node_can_be_removed() {
 
     // After a restart, the removal of the earlier incarnation no longer applies.
     world.start(2);
-    world.run_until("it is ready", |w| w.is_ready(2));
+    world.run_until("node 2 is ready", |w| w.is_ready(2));
     world.input(0, Input::Removed(third));
     assert!(knows(&world, 0, 2) && knows(&world, 1, 2));
 }
@@ -164,7 +164,7 @@ fn removed_partitioned_node_rejoins_and_converges() {
         let before = world.log_in(0);
         world.cut(0, 2);
         world.cut(1, 2);
-        world.run_until("it seems gone", |w| is_gone(w, 0, 2));
+        world.run_until("node 2 appears absent", |w| is_gone(w, 0, 2));
         let removal = remove(&mut world, 0, World::name(2));
         assert!(
             matches!(removal, MemberRemoval::Done(_)),
@@ -174,7 +174,7 @@ fn removed_partitioned_node_rejoins_and_converges() {
         let on_majority = world.log_in(1);
         let on_removed = world.log_in(2);
         world.heal();
-        world.run_until("all is everywhere", |w| {
+        world.run_until("all nodes have all changes", |w| {
             let complete = |i: usize| {
                 let store = &w.node(i).store;
                 store.is_destroyed(&before)
@@ -183,7 +183,7 @@ fn removed_partitioned_node_rejoins_and_converges() {
             };
             (0..3).all(complete) && w.converged()
         });
-        world.run_until("it is a member again", |w| {
+        world.run_until("node 2 is present", |w| {
             w.node(0).engine.known_nodes().contains(&World::name(2)) && peer_status(w, 0, 2).present
         });
     }

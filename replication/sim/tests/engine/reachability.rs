@@ -135,7 +135,7 @@ fn node_without_enough_memory_stops_bootstrapping_and_limits_no_peer() {
         }
     });
     world.start(0);
-    world.run_until("it is ready", |w| w.is_ready(0));
+    world.run_until("the node is ready", |w| w.is_ready(0));
     (0..500).for_each(|_| _ = world.log_in(0));
     world.start(1);
     world.run_for(30_000 * MS);
@@ -162,7 +162,7 @@ fn empty_nodes_wait_a_minute_for_the_node_with_the_sessions() {
         if returns {
             world.heal();
         }
-        world.run_until_within(8_000 * MS, "it is ready", |w| w.is_ready(1));
+        world.run_until_within(8_000 * MS, "the node is ready", |w| w.is_ready(1));
         assert_eq!(world.node(1).store.has_body(&session), returns);
     }
 }
@@ -175,9 +175,12 @@ fn node_expecting_a_cluster_syncs_from_a_single_survivor() {
     world.run_for(DETECTION_TIME);
     world.pause(0, 3_000 * MS);
     world.run_for(3 * DETECTION_TIME);
-    assert!(world.is_ready(0), "a pause does not make it empty");
+    assert!(
+        world.is_ready(0),
+        "the survivor must be ready again after a pause"
+    );
     world.start(1);
-    world.run_until("it is ready", |w| w.is_ready(1));
+    world.run_until("the node is ready", |w| w.is_ready(1));
     assert!(world.node(1).store.has_body(&session));
 }
 

@@ -31,9 +31,13 @@ fn concurrent_and_repeated_refreshes_return_the_same_token() {
             assert_eq!(
                 world.refresh(node, grant, 1),
                 Some(2),
-                "the answer got lost"
+                "retry after a lost response"
             );
-            assert_eq!(world.refresh(node, grant, 2), Some(2), "used at once");
+            assert_eq!(
+                world.refresh(node, grant, 2),
+                Some(2),
+                "a recent token is not rotated"
+            );
         }
     }
     world.run_for(20 * SECOND);
@@ -46,7 +50,11 @@ fn reusing_an_old_token_revokes_the_grant_everywhere() {
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.run_for(70 * SECOND);
     assert_eq!(world.refresh(1, grant, 2), Some(3));
-    assert_eq!(world.refresh(2, grant, 1), None, "a copy");
+    assert_eq!(
+        world.refresh(2, grant, 1),
+        None,
+        "a reused token is refused"
+    );
     for node in 0..3 {
         assert_eq!(world.refresh(node, grant, 3), None);
     }
@@ -60,7 +68,7 @@ fn unreplicated_rotation_survives_a_crash() {
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.crash(0);
     world.heal();
-    // One window of the client has the new token, and another still has the old one.
+    // One browser tab of the client has the new token, and another still has the old one.
     assert_eq!(world.refresh(1, grant, 2), Some(2));
     assert_eq!(world.refresh(2, grant, 1), Some(2));
     world.run_for(70 * SECOND);
@@ -75,9 +83,13 @@ fn rotation_state_survives_a_rolling_restart() {
         world.run_for(SECOND);
         world.crash(node);
         world.start(node);
-        world.run_until("it is filled", |w| w.is_ready(node));
+        world.run_until("the node has bootstrapped", |w| w.is_ready(node));
     }
     assert_eq!(world.refresh(0, grant, 1), Some(2));
     world.run_for(70 * SECOND);
-    assert_eq!(world.refresh(1, grant, 1), None, "a copy");
+    assert_eq!(
+        world.refresh(1, grant, 1),
+        None,
+        "a reused token is refused"
+    );
 }

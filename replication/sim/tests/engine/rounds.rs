@@ -63,7 +63,10 @@ fn silently_lost_ticket_is_repaired_and_counted() {
         );
         // The same difference is not counted repeatedly.
         let count = divergence_count(&world);
-        assert!(count <= 4, "seed {seed}: {count} for one ticket");
+        assert!(
+            count <= 4,
+            "seed {seed}: {count} divergences for one ticket"
+        );
         world.run_for(60 * SECOND);
         assert_eq!(divergence_count(&world), count, "seed {seed}");
     }
@@ -103,14 +106,14 @@ fn differences_beyond_one_message_are_all_repaired() {
     insert_tombstones(&mut world, 0, 7, pairs, 1);
     insert_tombstones(&mut world, 1, 9, buckets, 300_000);
     let total = (pairs + buckets) as usize;
-    world.run_until_within(900 * SECOND, "all are everywhere", |w| {
+    world.run_until_within(900 * SECOND, "both nodes have all tombstones", |w| {
         (0..2).all(|i| w.node(i).store.len() == total)
     });
     assert!(world.converged());
     assert_eq!(
         divergence_count(&world),
         0,
-        "they came by repair, which explains them"
+        "entries received by repair are not a divergence"
     );
 }
 
@@ -221,7 +224,7 @@ fn assert_survivors_converge(size: usize) {
         assert_eq!(
             divergence_count(&world),
             0,
-            "seed {seed}: a death explains it"
+            "seed {seed}: a crash must not count as a divergence"
         );
     }
 }
@@ -236,7 +239,7 @@ fn survivors_of_five_nodes_converge() {
     assert_survivors_converge(5);
 }
 
-/// Creates a session that all nodes acknowledge and that ends after this many milliseconds.
+/// Creates a session that all nodes acknowledge and that expires after `lifetime_ms`.
 fn create_short_session(world: &mut World, node: usize, lifetime_ms: u64) -> TicketKey {
     let number = world.command(node, World::new_session("ada", lifetime_ms, 0));
     match world.wait_for_reply(number) {
@@ -266,11 +269,11 @@ fn missed_logout_is_repaired_shortly_before_expiry() {
             assert!(!world.node(2).store.is_destroyed(&session), "seed {seed}");
             world.crash(0);
             let has_logout = |w: &World| w.node(2).store.is_destroyed(&session);
-            world.run_until_within(3 * SECOND, "node 2 has heard of it", has_logout);
+            world.run_until_within(3 * SECOND, "node 2 has the logout", has_logout);
             assert_eq!(
                 divergence_count(&world),
                 0,
-                "seed {seed}: a death explains it"
+                "seed {seed}: a crash must not count as a divergence"
             );
         }
     }
@@ -293,11 +296,11 @@ fn unexplained_difference_is_repaired_shortly_before_expiry() {
         world.input(1, Input::Message(from, message));
         assert!(world.node(1).store.is_destroyed(&session));
         let has_logout = |w: &World| w.node(0).store.is_destroyed(&session);
-        world.run_until_within(30 * SECOND, "node 0 has heard of it", has_logout);
+        world.run_until_within(30 * SECOND, "node 0 has the logout", has_logout);
     }
 }
 
-/// Tickets end all the time, and rounds ignore those that have ended, so they cause no work.
+/// Tickets expire continuously. Digest rounds ignore expired tickets, so these cause no repairs.
 #[test]
 fn expiring_tickets_cause_no_repairs() {
     for (seed, skews) in [&[0, 0][..], &[-900, 0, 900], &[0, 1_900]]

@@ -18,7 +18,7 @@ fn lossy_network_loses_no_session() {
         for session in sessions.iter().step_by(3) {
             world.log_out(1, *session);
         }
-        world.run_until("all nodes are equal", World::converged);
+        world.run_until("all nodes converge", World::converged);
         for session in sessions {
             assert!(world.node(2).store.find(&session).is_some(), "seed {seed}");
         }
@@ -67,7 +67,7 @@ fn deltas_dropped_from_the_ring_are_repaired() {
         world.log_in(0);
     }
     world.heal();
-    world.run_until("all nodes are equal", World::converged);
+    world.run_until("all nodes converge", World::converged);
     assert!(world.node(2).stats.repaired.load(Relaxed) > 0);
 }
 
@@ -103,7 +103,7 @@ fn lag_includes_dropped_deltas_until_they_are_repaired() {
             skipped += u32::from(caught_up);
             assert!(
                 lag >= world.now - started - 300 * MS,
-                "seed {seed}: {lag} µs, and the oldest is {} µs old",
+                "seed {seed}: the lag is {lag} µs, but the oldest missing delta is {} µs old",
                 world.now - started
             );
             assert!(world.step(), "seed {seed}");
@@ -112,7 +112,7 @@ fn lag_includes_dropped_deltas_until_they_are_repaired() {
             stream_status(w, 0, 1) == (0, true)
         });
     }
-    assert!(skipped > 0, "no subscription passed over anything");
+    assert!(skipped > 0, "no subscription skipped a delta");
 }
 
 /// Under clock skew, the comparison that closes a gap must also cover tickets that expire soon.
@@ -148,7 +148,10 @@ fn gap_repair_is_complete_under_clock_skew() {
         });
         let lacks = |key: &&TicketKey| world.node(1).store.find(key).is_none();
         let lacking = sessions.iter().filter(lacks).count();
-        assert_eq!(lacking, 0, "a clock apart by {skew_ms} ms, and no lag");
+        assert_eq!(
+            lacking, 0,
+            "sessions are missing despite zero lag, with a skew of {skew_ms} ms"
+        );
     }
 }
 
@@ -169,7 +172,7 @@ fn bootstrapped_node_does_not_lag() {
             let new = Some(&w.node(2).member);
             status.peers.iter().any(|p| p.member.as_ref() == new)
         };
-        world.run_until("it is met", is_known);
+        world.run_until("node 0 knows the new incarnation", is_known);
         for _ in 0..5_000 {
             let (lag, _) = stream_status(&world, 0, 2);
             assert!(lag < 1_000 * MS, "seed {seed}: {lag}");
@@ -186,7 +189,7 @@ fn survivors_share_a_partially_replicated_session() {
     let session = world.log_in(0);
     assert!(world.node(2).store.find(&session).is_none());
     world.crash(0);
-    world.run_until("the other survivor has it", |w| {
+    world.run_until("node 2 has the session", |w| {
         w.node(2).store.find(&session).is_some()
     });
 }
@@ -225,7 +228,7 @@ fn stream_resumes_after_a_one_sided_link_failure() {
     let session = world.log_in(0);
     assert!(
         world.now - started < 10 * MS,
-        "the stream to node 2 stands still"
+        "the stream to node 2 is stalled"
     );
     assert!(world.node(2).store.find(&session).is_some());
     assert_eq!(world.node(0).stats.create_partial.load(Relaxed), 0);
@@ -359,7 +362,7 @@ fn inputs_between_polls_share_one_batch() {
         engine.handle(now, Input::Command(number, command));
         assert!(
             engine.poll_without_flush().is_none(),
-            "it waits for the peers"
+            "no output before the flush"
         );
     }
     let mut batches = Vec::new();
@@ -368,7 +371,7 @@ fn inputs_between_polls_share_one_batch() {
             batches.push(entries.len());
         }
     }
-    assert_eq!(batches, [5, 5], "one for each peer");
+    assert_eq!(batches, [5, 5], "one batch for each peer");
 }
 
 /// Gives node 0 an input some milliseconds after `start`. Returns the number of changes in each batch that is
@@ -410,14 +413,18 @@ fn background_writes_are_batched() {
     world.run_for(1_000 * MS);
     let start = world.clock(0);
     let first = batches_at(&mut world, start, 0, background_write(session, 1));
-    assert_eq!(first, [1, 1], "after a pause it leaves at once");
+    assert_eq!(
+        first,
+        [1, 1],
+        "the first delta after a pause is sent immediately"
+    );
     for (ms, number) in [(1, 2), (2, 3)] {
         let next = batches_at(&mut world, start, ms, background_write(session, number));
         assert!(next.is_empty(), "after {ms} ms");
     }
     let awaited = Input::Command(4, World::new_session("user", 60_000, 0));
     let flushed = batches_at(&mut world, start, 3, awaited);
-    assert_eq!(flushed, [3, 3], "a session is waited for");
+    assert_eq!(flushed, [3, 3], "a login flushes the batch");
     assert!(batches_at(&mut world, start, 4, background_write(session, 5)).is_empty());
     let wake = world.node(0).engine.next_wake().unwrap();
     assert!(wake <= start.mono + 13 * MS, "{}", wake - start.mono);
@@ -451,13 +458,21 @@ fn ticket_batching_yields_to_logins_logouts_and_drain() {
     for (number, command) in (6..).zip(urgent) {
         let engine = &mut world.nodes[0].as_mut().unwrap().engine;
         engine.handle(now, Input::Command(number, command));
-        assert_eq!(in_flight(&world), 0, "somebody waits");
+        assert_eq!(
+            in_flight(&world),
+            0,
+            "a pending login or logout disables batching"
+        );
         let batches = batches_at(&mut world, now, 0, Input::Tick);
         assert_eq!(batches.len(), 2);
-        assert_eq!(in_flight(&world), 5, "it is acknowledged");
+        assert_eq!(
+            in_flight(&world),
+            5,
+            "batching resumes after the acknowledgement"
+        );
     }
     batches_at(&mut world, now, 0, Input::Command(8, Command::Drain));
-    assert_eq!(in_flight(&world), 0, "it leaves");
+    assert_eq!(in_flight(&world), 0, "draining disables batching");
 }
 
 #[test]
@@ -511,5 +526,8 @@ fn backlog_of_large_deltas_advances_with_each_ack() {
         full.iter().all(|interval| *interval < PACE / 2),
         "{intervals:?}"
     );
-    assert!(*rest >= PACE / 2, "it fills no batch: {intervals:?}");
+    assert!(
+        *rest >= PACE / 2,
+        "the last, partial batch is paced: {intervals:?}"
+    );
 }

@@ -70,7 +70,7 @@ fn new_fields_are_refused_until_the_upgrade_is_finished() {
         world.crash(node);
         world.run_for(2 * SECOND);
         world.start(node);
-        world.run_until("it is back", |w| w.is_ready(node));
+        world.run_until("the restarted node is ready", |w| w.is_ready(node));
         world.run_for(2 * SECOND);
         assert_eq!(upgrade_states(&world), [UpgradeState::Open; 3]);
         assert_eq!(
@@ -91,12 +91,12 @@ fn upgrade_cannot_finish_before_all_nodes_are_known() {
     let mut world = World::empty(3, 1, |_| {});
     for node in 0..2 {
         world.start(node);
-        world.run_until("it serves", |w| w.is_ready(node));
+        world.run_until("the node is ready", |w| w.is_ready(node));
         world.run_for(SECOND);
         assert_eq!(finish_upgrade(&mut world, node), [World::name(node)]);
     }
     world.start(2);
-    world.run_until("all have met", |w| w.is_ready(2));
+    world.run_until("the last node is ready", |w| w.is_ready(2));
     world.run_for(SECOND);
     assert!(finish_upgrade(&mut world, 0).is_empty());
 }
@@ -108,7 +108,7 @@ fn field_known_to_one_node_survives_a_rolling_restart() {
     world.crash(0);
     world.run_for(3 * SECOND);
     world.start_with_store(0, upgraded_store());
-    world.run_until("it is back", |w| w.is_ready(0));
+    world.run_until("the restarted node is ready", |w| w.is_ready(0));
     let optional = create(&mut world, 0, session_with_field(false)).unwrap();
     let essential = create(&mut world, 0, session_with_field(true)).unwrap();
     let unknown = create(&mut world, 1, session_with_field(true));
@@ -124,9 +124,9 @@ fn field_known_to_one_node_survives_a_rolling_restart() {
         } else {
             world.start(node);
         }
-        world.run_until("it is back", |w| w.is_ready(node));
+        world.run_until("the restarted node is ready", |w| w.is_ready(node));
     }
-    world.run_until("all are equal", World::converged);
+    world.run_until("all nodes converge", World::converged);
     for (i, node) in world.running() {
         let now = node.store.ticket_time(world.mono(i));
         for (session, elsewhere) in [

@@ -83,7 +83,7 @@ fn value_stays_used_when_all_clocks_go_back() {
     world.skew_ms.fill(-150_000);
     let is_unexpired =
         |w: &World| (0..3).all(|i| w.code_step(i) * w.step_ms < value.until.as_millis());
-    world.run_until("it is its time again", is_unexpired);
+    world.run_until("the value is unexpired again", is_unexpired);
     world.run_for(10_000 * MS);
     let outcome = use_value(&mut world, 1, value, 2);
     assert!(!is_valid(&outcome), "{outcome:?}");

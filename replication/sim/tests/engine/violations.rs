@@ -51,17 +51,24 @@ fn assert_repeat_offender_is_fenced(
         send_from_node_0(world, message);
         assert_eq!(recorded_violations(world), vec![violation; number]);
     }
-    assert_eq!(fenced(world), 0, "{violation:?} is refused, not more");
+    assert_eq!(
+        fenced(world),
+        0,
+        "{violation:?} must be rejected without fencing"
+    );
     let last = message(world, MAX_VIOLATIONS as u64);
     send_from_node_0(world, last);
     assert_eq!(fenced(world), 1, "{violation:?}");
     let is_reported = |event: &EngineEvent| matches!(event, EngineEvent::FencedPeer { violation: cause, .. } if *cause == violation);
     assert!(world.node(1).events.iter().any(is_reported));
     world.run_for(SECOND);
-    assert!(!is_fenced(world, 0), "one peer's word ends no process");
+    assert!(
+        !is_fenced(world, 0),
+        "one peer's report must not fence a node"
+    );
     let session = world.log_in(1);
     let ticket = world.issue(1, session);
-    assert_eq!(ticket.view.len(), 1, "the liar is in no view");
+    assert_eq!(ticket.view.len(), 1, "the faulty node is in no view");
     assert!(is_valid(&world.claim(2, &ticket.id, 1)));
 }
 
@@ -96,7 +103,7 @@ fn long_expired_delta_is_a_violation() {
     assert_eq!(
         world.node(1).store.len(),
         entries_before + 1,
-        "the session made since"
+        "only the later login added an entry"
     );
 }
 
@@ -164,7 +171,7 @@ fn view_with_an_earlier_incarnation_is_not_a_violation() {
     world.crash(1);
     world.run_for(2 * SECOND);
     world.start(1);
-    world.run_until("it is back", |w| w.is_ready(1));
+    world.run_until("the restarted node is ready", |w| w.is_ready(1));
     for rpc in 0..20 {
         let body = Arc::from(ticket.encode());
         send_from_node_0(&mut world, PeerMessage::Store { rpc, body });
@@ -212,7 +219,7 @@ fn rolled_back_incarnation_is_fenced_by_a_peer() {
         world.run_for(4 * SECOND);
         world.crash(0);
         world.start_as(0, incarnation);
-        world.run_until("it is fenced", |w| {
+        world.run_until("node 0 is fenced", |w| {
             w.node(1).stats.peers_fenced.load(Relaxed) == 1
         });
     }
@@ -243,7 +250,11 @@ fn messages_from_an_earlier_incarnation_are_refused() {
     assert_eq!(recorded_violations(&world), [ProtocolViolation::Stale; 20]);
     assert_eq!(world.node(1).store.len(), before);
     let session = world.log_in(1);
-    assert_eq!(world.issue(1, session).view.len(), 3, "nobody else suffers");
+    assert_eq!(
+        world.issue(1, session).view.len(),
+        3,
+        "other nodes are unaffected"
+    );
 }
 
 #[test]
@@ -321,7 +332,7 @@ fn one_faulty_node_cannot_fence_others() {
         reasons.dedup();
         assert!(matches!(reasons[..], ["ahead" | "accuses"]), "{reasons:?}");
         world.run_for(SECOND);
-        assert!(is_fenced(&world, 0), "both have told it to exit");
+        assert!(is_fenced(&world, 0), "both peers have fenced node 0");
         let session = world.log_in(1);
         let ticket = world.issue(1, session);
         assert!(is_valid(&world.claim(2, &ticket.id, 1)), "{message:?}");

@@ -40,7 +40,7 @@ fn has_list(world: &World, node: usize, voters: &[usize]) -> bool {
 }
 
 fn wait_for_list(world: &mut World, voters: &[usize]) {
-    world.run_until_within(SETTLE_TIME, "the new list", |w| {
+    world.run_until_within(SETTLE_TIME, "all nodes have the new voter list", |w| {
         w.running().all(|(i, _)| has_list(w, i, voters))
     });
 }
@@ -160,7 +160,7 @@ fn rolling_disk_replacement_keeps_the_quorum() {
 fn list_change_completes_after_all_nodes_crash() {
     let mut world = start_all(prepare(3, &[0, 1, 2]));
     set_target(&mut world, &[1]);
-    world.run_until("a voter has stopped", |w| {
+    world.run_until("a voter has accepted the next list", |w| {
         w.voter_disks
             .iter()
             .flatten()

@@ -176,8 +176,8 @@ fn cross_site_latency_delays_only_logins() {
         for validator in site {
             let started = world.now;
             let ticket = world.issue(site[0], session);
-            // A node without the ticket queries the issuer first, which comes first in the ticket
-            // id.
+            // A node without the ticket starts by querying the issuer, which the ticket id lists
+            // first.
             let claim = Command::Claim {
                 key: ticket.id.key(),
                 hints: ticket.view.iter().map(|m| m.node.clone()).collect(),

@@ -32,7 +32,7 @@ fn same_seed_gives_the_same_run() {
     }
     hashes.sort();
     hashes.dedup();
-    assert_eq!(hashes.len(), 6, "different seeds are different runs");
+    assert_eq!(hashes.len(), 6, "different seeds must give different runs");
 }
 
 #[test]

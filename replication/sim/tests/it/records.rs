@@ -12,7 +12,7 @@ use stateright::{Checker, Model, Property};
 const NODES: usize = 3;
 const CHANGES: usize = 2;
 const RESET: usize = 0;
-const RESET_IS_DURABLE: &str = "an answered reset stays";
+const RESET_IS_DURABLE: &str = "an acknowledged reset is durable";
 
 /// A bit set of nodes.
 type NodeSet = u8;
@@ -144,7 +144,7 @@ impl Model for UpdateProtocol {
             Action::Begin(change, node, read_set) => {
                 let read_set = (0..NODES).filter(|other| read_set >> other & 1 == 1);
                 let base = read_set.map(|other| state.nodes[other]).max()?;
-                // A claim lasts longer than a change takes from one step to the next.
+                // The model assumes that a claim does not expire while its update is in progress.
                 let claimed = state.claims[base].filter(|other| !state.is_finished(*other));
                 if claimed.is_some() && self.exclusive_claim {
                     return None;

@@ -18,15 +18,16 @@ type NodeSet = u8;
 enum VotingCondition {
     /// A process that started after the code became usable does not vote on it.
     AbstainAfterRestart,
-    /// Neither does a process that adopts a list without a handover.
+    /// A process that adopts a list without a handover does not vote on a code that is already
+    /// usable.
     AbstainAfterAdoption,
     /// A voter that has accepted a successor does not vote.
     AcceptorStops,
-    /// That voter does not resume voting after a restart.
+    /// A stopped voter does not resume voting after a restart.
     StopIsStored,
     /// A list takes effect only after a majority of its predecessor has stopped.
     MajorityStops,
-    /// The new voters refuse what that majority may have accepted.
+    /// The new voters refuse codes that the stopped majority may have accepted.
     CodesAreHandedOver,
     /// A voter with an empty disk first hears from a member of every majority.
     EmptyDiskRecovers,
@@ -40,7 +41,7 @@ struct VoterState {
     epoch: usize,
     is_stopped: bool,
     has_lost_disk: bool,
-    /// It has voted in this epoch, or cannot rule out that the code is used.
+    /// The voter has voted in this epoch, or cannot rule out that the code is used.
     refuses: bool,
 }
 
@@ -82,7 +83,8 @@ impl State {
             .any(|((voters, _), votes)| is_majority(votes[attempt], *voters))
     }
 
-    /// The voters of an epoch that are in it with a complete record, and meet a condition.
+    /// Returns the voters of `epoch` that are currently in that epoch, have a complete record, and
+    /// satisfy `condition`.
     fn select(&self, epoch: usize, condition: impl Fn(VoterState) -> bool) -> NodeSet {
         let matches =
             |node: VoterState| node.epoch == epoch && !node.has_lost_disk && condition(node);

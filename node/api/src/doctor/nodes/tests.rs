@@ -260,7 +260,7 @@ fn reports_missing_setting_with_its_node() {
         expect_single_finding(check_missing(&["cas1"], &["authn.ldap"]), "settings-differ");
     assert_eq!(message, "cas3 has no `authn.ldap`; cas1 has.");
     let CheckOutcome::Failed(findings) = check_missing(&["cas1"], &["authn.ldap", "web.x"]) else {
-        panic!("nothing was found");
+        panic!("expected the check to fail");
     };
     assert_eq!(findings.len(), 2);
     assert!(
@@ -319,7 +319,7 @@ fn one_time_codes_need_voter_quorum() {
         diagnostics.nodes.retain(|node, _| node == "cas1");
     });
     let CheckOutcome::Failed(findings) = check(&lost) else {
-        panic!("nothing was found");
+        panic!("expected the check to fail");
     };
     assert!(
         findings[0].remedy.contains("castor voters recover"),

@@ -390,7 +390,7 @@ fn guess_columns(row: &[Zeroizing<String>]) -> Vec<Option<TokenColumn>> {
     columns
 }
 
-/// `cell` must be lowercase.
+/// Guesses which token parameter a value belongs to. `cell` must be lowercase.
 fn guess_parameter_column(cell: &str) -> Option<TokenColumn> {
     match cell {
         "totp" | "hotp" | "ocra" | "time" | "event" | "oath-totp" | "oath-hotp" => {

@@ -43,7 +43,8 @@ impl ConfigImport {
         }
     }
 
-    /// Apereo CAS allows an idle timeout longer than the maximum lifetime, where it has no effect.
+    /// Limits the idle timeout to the maximum lifetime. Apereo CAS accepts a longer one, which has
+    /// no effect.
     pub(super) fn clamp_idle_timeout(&mut self) {
         self.clamp_duration(
             DurationSetting {
@@ -57,7 +58,8 @@ impl ConfigImport {
         );
     }
 
-    /// Apereo CAS allows a lockout longer than the window, but Castor does not.
+    /// Limits the lockout to the throttling window. Apereo CAS accepts a longer one, but Castor
+    /// does not.
     pub(super) fn clamp_throttle_delay(&mut self) {
         self.clamp_duration(
             DurationSetting {

@@ -78,7 +78,7 @@ fn overridden_lines_are_listed() {
     assert_eq!(load_config(&import.to_toml("x")).saml.issuer, "third");
     assert!(
         !render_text(&import).contains("first"),
-        "a value that is not mapped"
+        "overridden values must not be shown"
     );
 }
 
@@ -251,7 +251,11 @@ fn directories_are_imported_without_password() {
     let import = convert::import(properties::parse(text)).unwrap();
     let toml = import.to_toml("cas.properties");
     assert!(!toml.contains("s3cret"), "{toml}");
-    assert_eq!(import.attention_count(), 2, "the password and the order");
+    assert_eq!(
+        import.attention_count(),
+        2,
+        "the password and the handler order need attention"
+    );
     let directories = load_config(&toml).authn.ldap.0;
     assert_eq!(directories.len(), 2, "{toml}");
     assert_eq!(directories[0].urls.len(), 2);

@@ -89,7 +89,10 @@ fn oidc_provider_is_imported() {
     assert!(idp.automatic && idp.sign_out == UpstreamLogoutMode::Always);
     assert_eq!(idp.allowed_clock_skew().as_secs(), 300);
     assert_eq!(idp.attributes["given_name"], "givenName");
-    assert_eq!(idp.user, "login", "the name before the renaming");
+    assert_eq!(
+        idp.user, "login",
+        "`user` must be the IdP's name for the claim"
+    );
     assert_eq!(
         (idp.account, idp.prefix.as_deref()),
         (LocalAccountPolicy::None, Some(""))

@@ -24,7 +24,7 @@ pub(super) enum MissingCopySeverity {
     Advice,
 }
 
-/// Check 16.
+/// Runs check 16, which compares the metadata with each federation's copy.
 pub(super) fn check_copies(
     own: &IdpEntity,
     copies: &[FederationCopy],
@@ -218,7 +218,8 @@ fn compare_scopes(check: &mut MetadataCheck, name: &str, pair: EntityPair<'_>) {
     }
 }
 
-/// Federations add declarations of their own, and some have an error page for all members.
+/// Differences are only advice, because federations add declarations of their own, and some have an
+/// error page for all members.
 fn compare_declarations(
     check: &mut MetadataCheck,
     name: &str,

@@ -180,7 +180,7 @@ fn renewal_keeps_private_keys() {
     let before = setup.files();
     let later = Clock::system().wall_ms() + 800 * 86_400_000;
     let second = setup.write_at(PLAN_TEMPLATE, later).unwrap();
-    // Two for each node, and the proxy's.
+    // Two certificates for each node, and one for the proxy.
     assert_eq!(second.created.len(), 7, "{:?}", second.created);
     let after = setup.files();
     for certificate in &second.created {
@@ -435,7 +435,7 @@ fn added_node_gets_exported_configuration() {
         "listen = \"10.0.0.4:8443\"",
         "urls = [\"ldaps://ldap.example.org\"]",
     ] {
-        assert!(text.contains(expected), "{expected} in {text}");
+        assert!(text.contains(expected), "{expected} is missing from {text}");
     }
     let read = |name: &str| std::fs::read_to_string(node.join(name)).unwrap();
     assert_eq!(read("ldap-password"), "secret");
@@ -491,7 +491,7 @@ fn new_voters_are_spread_over_zones_and_existing_ones_stay() {
     assert_eq!(
         write(&five),
         ("n1 n2 s1".to_owned(), false),
-        "as release 0.2 chose them"
+        "the same choice as in release 0.2"
     );
     assert_eq!(
         write(&plan(&["a", "n1", "n2", "s1"])),

@@ -71,7 +71,7 @@ async fn only_one_node_downloads_at_a_time() {
             .peers_supporting(PEER_QUERY_TOPIC)
             .is_empty()
     };
-    wait_until("they know each other", || idps.iter().all(has_peer)).await;
+    wait_until("the nodes are connected", || idps.iter().all(has_peer)).await;
     publisher.set_response(
         "/all.xml",
         200,
@@ -84,7 +84,10 @@ async fn only_one_node_downloads_at_a_time() {
         slow.poll(now() - minutes(1)).await;
         slow.poll(now()).await;
     });
-    wait_until("one has begun", || publisher.request_count() == 1).await;
+    wait_until("one download has started", || {
+        publisher.request_count() == 1
+    })
+    .await;
     for minute in [1, 5, 30, 35] {
         for idp in &idps {
             idp.poll(now() + minutes(minute)).await;

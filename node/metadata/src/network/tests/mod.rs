@@ -172,7 +172,7 @@ struct TestResolver {
     node: TestClusterNode,
 }
 
-/// For `outbound.private_networks`, so that nodes may call the mock.
+/// The value of `outbound.private_networks` that lets nodes call the mock.
 const LOOPBACK: &str = "127.0.0.0/8";
 
 impl TestResolver {
@@ -231,7 +231,10 @@ impl TestResolver {
     /// Waits for background fetches and loads their results.
     async fn wait_for_fetches(&self, now: Timestamp) {
         let attempts = &self.resolver.0.attempts;
-        wait_until("all is fetched", || attempts.running_urls().is_empty()).await;
+        wait_until("all fetches have finished", || {
+            attempts.running_urls().is_empty()
+        })
+        .await;
         self.resolver.refresh(&self.services, now);
     }
 
@@ -283,7 +286,11 @@ async fn keeps_last_valid_copy_of_signed_federation() {
     idp.services.replace(registry_for(WIKI));
     idp.poll(time).await;
     assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(OLD_ACS));
-    assert_eq!(publisher.request_count(), 1, "it is there already");
+    assert_eq!(
+        publisher.request_count(),
+        1,
+        "cached metadata is not fetched again"
+    );
 
     for (status, text) in [
         (500, String::new()),
@@ -425,7 +432,7 @@ async fn second_node_takes_over_failed_fetch() {
     first.wait_until_ready().await;
     let second = site.start("n2", folder.path()).await;
     second.wait_until_ready().await;
-    wait_until("they know each other", || {
+    wait_until("the nodes are connected", || {
         first.has_document_peer() && second.has_document_peer()
     })
     .await;
@@ -452,10 +459,13 @@ async fn second_node_takes_over_failed_fetch() {
     assert_eq!(
         publisher.request_count(),
         ids.len(),
-        "one node asks for all"
+        "one node fetches for the whole cluster"
     );
     let digest = |idp: &TestResolver| idp.node.documents.versions().read().digest();
-    wait_until("both have the same", || digest(&first) == digest(&second)).await;
+    wait_until("both nodes have the same documents", || {
+        digest(&first) == digest(&second)
+    })
+    .await;
     for idp in [&first, &second] {
         idp.resolver.refresh(&idp.services, now());
         for id in &ids {

@@ -66,7 +66,7 @@ async fn lookups_of_unknown_sps_are_rate_limited() {
     assert!(idp.login(SHOP, now).await.is_ok());
     assert!(
         Arc::ptr_eq(&before, &provider()),
-        "the other was read again"
+        "looking up one SP must not reparse another"
     );
     for number in 0..200 {
         let unknown = format!("https://{number}.example.org/");
@@ -104,7 +104,11 @@ async fn sp_removed_from_federation_is_rejected() {
         publisher.set_mdq_response(id, 500, "");
         idp.poll(later).await;
         let result = idp.login(id, later).await;
-        assert_eq!(result.as_deref(), Ok(NEW_ACS), "the last copy goes on");
+        assert_eq!(
+            result.as_deref(),
+            Ok(NEW_ACS),
+            "the cached copy stays in use"
+        );
         idp.wait_for_fetches(later).await;
         publisher.set_mdq_response(id, 404, "");
     }
@@ -195,10 +199,13 @@ async fn concurrent_logins_share_one_lookup() {
     };
     // The first request is canceled.
     let first = tokio::spawn(login(WIKI));
-    wait_until("it has asked", || publisher.request_count() == 1).await;
+    wait_until("the first query has arrived", || {
+        publisher.request_count() == 1
+    })
+    .await;
     first.abort();
     let logins: JoinSet<_> = [WIKI, SHOP].repeat(20).into_iter().map(login).collect();
-    wait_until("it has asked for both", || publisher.request_count() == 2).await;
+    wait_until("both SPs were queried", || publisher.request_count() == 2).await;
     drop(gate);
     for (id, is_found) in logins.join_all().await {
         assert_eq!(is_found, id == WIKI);
@@ -311,7 +318,11 @@ async fn handles_server_key_rotation() {
     trust(&[OTHER_SIGNER.1]);
     assert_eq!(idp.acs_url(WIKI, time).as_deref(), Ok(NEW_ACS));
     assert!(idp.acs_url(SHOP, time).is_err());
-    assert_eq!(idp.resolver.problems(time), [""; 0], "nobody has missed it");
+    assert_eq!(
+        idp.resolver.problems(time),
+        [""; 0],
+        "no problem is reported before the SP is requested"
+    );
     assert_eq!(idp.login(SHOP, time).await.as_deref(), Ok(NEW_ACS));
 }
 

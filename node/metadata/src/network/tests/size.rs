@@ -94,7 +94,7 @@ fn write_entity(group: &mut XmlWriter, number: usize) {
 
 /// Runs in a separate process, because it needs a lot of memory.
 #[test]
-#[ignore = "the other one starts it"]
+#[ignore = "run as a subprocess by the benchmark below"]
 fn write_a_federation() {
     let Some(file) = std::env::var_os("FEDERATION") else {
         return;
@@ -160,7 +160,7 @@ fn cpu_time_ms() -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures optimised code"]
+#[ignore = "benchmark; needs a release build"]
 async fn a_large_federation_stays_within_time_and_memory() {
     let folder = tempfile::tempdir().unwrap();
     let output = Command::new(std::env::current_exe().unwrap())
@@ -182,7 +182,7 @@ async fn a_large_federation_stays_within_time_and_memory() {
     node.wait_until_ready().await;
     let idp = TestResolver::new(node, None, Some(LOOPBACK));
     idp.services.replace(snapshot(&definitions));
-    // As `castor serve` does.
+    // Disable huge pages, as `castor serve` does.
     rustix::thread::disable_transparent_huge_pages(true).unwrap();
     let (before, mut measurements) = (memory_mib("VmRSS"), Vec::new());
     for time in [now(), now() + minutes(61)] {

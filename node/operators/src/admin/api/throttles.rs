@@ -84,7 +84,7 @@ async fn clear_matching(admin: &Admin, actor: &Actor, filter: &ThrottleQuery) ->
 }
 
 /// `GET /cas/actuator/throttles`: the counters that block logins, in the format of Apereo's
-/// submissions.
+/// `ThrottledSubmission`.
 pub(in crate::admin) async fn submissions(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,

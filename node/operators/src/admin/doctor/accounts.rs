@@ -17,7 +17,8 @@ const MAX_SAMPLED_SESSIONS: usize = 100;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONFLICTS: usize = 10;
 
-/// Looks up the names of logged conflicts, of operators and of the most recent sessions in all sources.
+/// Finds user names that exist in several account sources. Checks only the names from logged
+/// conflicts, operators and the most recent sessions.
 pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<String>> {
     let mut conflicts = BTreeMap::new();
     let Some(chain) = admin
@@ -124,8 +125,8 @@ pub(super) fn clients_with_names(services: &ServiceRegistry) -> Vec<String> {
         .collect()
 }
 
-/// Returns a proxy variable of the environment, if logins need outbound calls and `outbound.proxy`
-/// is not set.
+/// Returns the name of a proxy environment variable that is set, if logins need outbound calls and
+/// `outbound.proxy` is not set.
 pub(super) fn ignored_proxy_variable(config: &Config) -> Option<String> {
     let calls_out = !config.authn.upstream.0.is_empty() || config.factors.duo.is_enabled();
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());

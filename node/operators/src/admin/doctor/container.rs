@@ -22,8 +22,8 @@ pub(super) fn can_read_token() -> bool {
     path.is_some_and(|path| rustix::fs::access(path, rustix::fs::Access::READ_OK).is_ok())
 }
 
-/// `mounts` has the format of `/proc/self/mountinfo`. Of several mounts at one mount point, the
-/// last is visible.
+/// `mounts` has the format of `/proc/self/mountinfo`. If several mounts share a mount point, the
+/// last one applies.
 fn is_on_ephemeral_mount(mounts: &str, folder: &Path) -> bool {
     let ancestors = mounts.lines().filter_map(|line| {
         let (mount, filesystem) = line.split_once(" - ")?;

@@ -248,13 +248,15 @@ impl Doctor {
         }
     }
 
-    /// Publishes this node's details now and then periodically, until the task is aborted.
+    /// Publishes this node's details immediately and at regular intervals, until the task is
+    /// aborted.
     pub async fn run_publisher(self) {
         let mut ticks = tokio::time::interval(PUBLISH_INTERVAL);
         loop {
             ticks.tick().await;
             let doctor = self.clone();
-            // An error is a panic, which has been logged. The next tick tries again.
+            // The task fails only if it panics, and the panic has been logged. The next tick tries
+            // again.
             let _ = tokio::task::spawn_blocking(move || doctor.publish()).await;
         }
     }

@@ -37,7 +37,7 @@ pub(super) struct ServiceFields {
     access_attribute: String,
     #[serde(rename = "people_values")]
     access_values: String,
-    /// `no`, `any`, `code`, `key` or `other`
+    /// `no`, `any`, `code`, `key`, `duo`, `all` or `other`
     pub(super) factor: String,
     /// `none`, `all`, `chosen` or `other`
     pub(super) release: String,
@@ -56,7 +56,7 @@ pub(super) struct ServiceFields {
 pub(super) struct FormError {
     /// The field; empty for the whole form.
     pub(super) field: &'static str,
-    /// Without the prefix `mistake_`.
+    /// The message key, without the prefix `mistake_`.
     #[serde(rename = "text")]
     pub(super) message_key: &'static str,
     /// The message of the definition parser, in English.
@@ -73,12 +73,12 @@ impl FormError {
         }
     }
 
-    /// The id in the JSON differs from that of the page.
+    /// Reports that the id in the JSON differs from the id in the form.
     pub(super) fn id_mismatch() -> Self {
         Self::new("", "id")
     }
 
-    /// The disk or the peers refused the change.
+    /// Reports that the change could not be stored.
     pub(super) fn save_failed(detail: String) -> Self {
         Self {
             detail,

@@ -87,7 +87,7 @@ fn render_form(request: &SignedInRequest, notice: &NoticeForm, refused: &str) ->
     )
 }
 
-/// `POST /console/settings/notice`: all four values at once; empty ones are removed.
+/// `POST /console/settings/notice`: saves all four settings together, and removes the empty ones.
 pub(super) async fn save(request: SignedInRequest) -> Response {
     let param = |name| {
         let text = request.form.single(name).ok().flatten().unwrap_or_default();

@@ -106,7 +106,7 @@ impl ValidatedAssertion {
     ///
     /// # Errors
     ///
-    /// Fails if any check does.
+    /// Returns the error of the first check that fails.
     pub fn from_response(
         response: &Element,
         expected: &ResponseExpectations<'_>,

@@ -51,7 +51,7 @@ fn accept_with(
     assert_eq!(
         is_consumed,
         result.is_ok(),
-        "only a good response uses up the request"
+        "only a valid response consumes the request"
     );
     result
 }
@@ -457,7 +457,7 @@ fn decryption_failures_are_indistinguishable() {
     assert_eq!(
         accept(sample!("response-cbc256.xml")),
         DECRYPTION_FAILED,
-        "no signature around CBC"
+        "CBC requires a signed response"
     );
 }
 

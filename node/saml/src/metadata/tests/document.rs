@@ -169,7 +169,7 @@ fn accepts_signatures_with_and_without_comments() {
     }
 }
 
-/// The signature does not cover comments.
+/// Returns SP metadata with a signature that does not cover comments.
 fn signed_sp_with_certificate() -> String {
     let attributes = [
         ("ID", "_1"),

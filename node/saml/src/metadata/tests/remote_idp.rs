@@ -231,6 +231,6 @@ fn rejects_unsigned_modified_and_expired_metadata() {
     );
     assert!(
         parse_identity_providers(wrong_key.as_bytes(), None, time(NOW)).is_ok(),
-        "no key is pinned"
+        "the signature is not checked without a pinned key"
     );
 }

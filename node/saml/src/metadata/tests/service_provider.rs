@@ -228,7 +228,7 @@ fn default_acs_follows_standard_order() {
     assert_eq!(
         default_acs(["", "", "", ""]),
         url(0),
-        "the first, whatever its index"
+        "the first ACS is the default, regardless of its index"
     );
 }
 
@@ -255,7 +255,10 @@ fn invalid_elements_are_skipped() {
     assert_eq!(service.consumers.len(), 1);
     assert_eq!(service.consumers[0].index, None);
     assert!(service.want_assertions_signed);
-    assert!(!service.requests_signed, "nobody has the key");
+    assert!(
+        !service.requests_signed,
+        "signed requests cannot be required without a usable key"
+    );
     let names: Vec<&str> = service
         .skipped
         .iter()

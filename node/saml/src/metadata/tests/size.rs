@@ -35,8 +35,11 @@ fn write_service(writer: &mut XmlWriter, id: &str) {
 }
 
 #[test]
-#[ignore = "measures a release build"]
-#[expect(clippy::disallowed_methods, reason = "measures")]
+#[ignore = "benchmark; needs a release build"]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the benchmark measures real time"
+)]
 fn federation_parses_in_bounded_memory() {
     let draft = CanonicalXml::write(METADATA, "EntitiesDescriptor", [("ID", "_1")], |root| {
         (0..5_000).for_each(|n| write_service(root, &format!("https://sp{n}.example.org")));
@@ -55,7 +58,7 @@ fn federation_parses_in_bounded_memory() {
     let peak = memory_mib("VmHWM") - before;
     let after = memory_mib("VmRSS") - before;
     let size = text.len() / 1_000_000;
-    println!("{size} MB in {time:?}, {peak} MiB at most, {after} MiB after it");
+    println!("{size} MB in {time:?}, peak {peak} MiB, retained {after} MiB");
     assert_eq!(metadata.unwrap().entities.len(), 11);
     assert!(peak < 20 && after < 10);
 }

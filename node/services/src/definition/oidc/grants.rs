@@ -19,8 +19,8 @@ const SUPPORTED_GRANTS: [(&str, AllowedGrant); 5] = [
 ];
 
 /// The grant types of a client that lists none. Apereo CAS allows all in that case. Castor requires
-/// two to be listed explicitly: device codes can be used for phishing, and a resource server may
-/// mistake a client's own token for a user's.
+/// the other two to be listed explicitly: device codes can be used for phishing, and a resource
+/// server may mistake a client's own token for a user's.
 const DEFAULT_GRANTS: [AllowedGrant; 2] =
     [AllowedGrant::AuthorizationCode, AllowedGrant::RefreshToken];
 

@@ -151,7 +151,7 @@ fn literal_domain(pattern: &str) -> Option<String> {
                     Some('\\') => drop(chars.next()),
                     None | Some('/' | ':' | '$') => return found,
                     Some('[') => while chars.next_if(|c| *c != ']').is_some() {},
-                    // A port or the path.
+                    // This group starts the port or the path, so the host has ended.
                     Some('(') if matches!(chars.peek(), Some('/' | ':')) => return found,
                     Some(_) => {}
                 }

@@ -24,7 +24,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> Subjec
     }
     let sector_uri = fields.text("sectorIdentifierUri");
     let sector = sector_host(sector_uri.as_deref().unwrap_or(service_id)).to_owned();
-    // A misspelled key can be read only once, so leave it for the user name parser.
+    // `is_set` requires the exact spelling. A misspelled key can be read only once, so it is left
+    // for the user name parser.
     let provider = fields
         .is_set(PROVIDER_KEY)
         .then(|| fields.object(PROVIDER_KEY));
@@ -51,7 +52,8 @@ pub(super) fn read(fields: &mut FieldReader<'_, '_>, service_id: &str) -> Subjec
     }
 }
 
-/// Returns `None` for any other provider class, which is parsed elsewhere.
+/// Reads the id generator of a pairwise provider. Returns `None` for other provider classes, which
+/// are parsed elsewhere.
 fn read_generator(mut provider: FieldReader<'_, '_>) -> Option<PersistentIdGenerator> {
     if provider.short_class() != PAIRWISE_CLASS {
         provider.ignore_rest();
@@ -119,7 +121,7 @@ fn sector_host(text: &str) -> &str {
 mod tests {
     use super::sector_host;
 
-    /// The expected values are those of the library in Apereo CAS 6.6.
+    /// The expected values come from the library that Apereo CAS 6.6 uses.
     #[test]
     fn sector_host_matches_java() {
         for (text, host) in [

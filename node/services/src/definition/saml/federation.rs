@@ -19,7 +19,7 @@ pub const FEDERATION_POLICY: &str = "FederationAttributeReleasePolicy";
 const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 const INCOMMON_RS_CATEGORY: &str = "http://id.incommon.org/category/research-and-scholarship";
 
-/// The attribute bundles of Apereo's policies. Its bundles for the access categories lack the
+/// The attribute bundles of Apereo's policies. Apereo's bundles for the access categories lack the
 /// identifiers that these categories require.
 const RESEARCH_BUNDLE: &[&str] = &[
     "eduPersonPrincipalName",

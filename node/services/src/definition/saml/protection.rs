@@ -78,7 +78,8 @@ fn read_algorithm(fields: &mut FieldReader<'_, '_>) -> Option<SigningAlgorithm> 
     found.or(key_algorithm)
 }
 
-/// An SP may sign requests with SHA-1 only if the allowed algorithms list it.
+/// Reads whether the SP may sign requests with SHA-1, which must be listed among the allowed
+/// algorithms.
 fn read_sha1_policy(fields: &mut FieldReader<'_, '_>) -> Sha1Policy {
     const KEY: &str = "signingSignatureWhiteListedAlgorithms";
     let uris = fields.text_list(KEY).unwrap_or_default();

@@ -57,8 +57,14 @@ fn client_is_found_by_id_and_checks_redirect_uri() {
     assert!(service.allows_redirect_uri(URI));
     assert!(!service.allows_redirect_uri("https://app.edu/cb/"));
     assert!(snapshot.client("App").is_none());
-    assert!(snapshot.definition_for(URI, None).is_err(), "no CAS");
-    assert!(snapshot.service_provider(URI, &[]).is_err(), "no SAML");
+    assert!(
+        snapshot.definition_for(URI, None).is_err(),
+        "a client must not match a CAS lookup"
+    );
+    assert!(
+        snapshot.service_provider(URI, &[]).is_err(),
+        "a client must not match a SAML lookup"
+    );
     let output = format!("{:?} {}", service.oidc, service.document);
     assert!(!output.contains("s3cret"), "{output}");
 }
@@ -84,7 +90,7 @@ fn full_export_loads_without_warnings() {
     assert_eq!(
         subject_and_claims(&service, &["email"]).1,
         value!({}),
-        "no OpenID Connect"
+        "scope claims require the openid scope"
     );
 }
 
@@ -162,7 +168,10 @@ fn custom_scopes_release_their_claims() {
         value!({ "role": roles })
     );
     let (service, _) = read_client(OAUTH, URI, &free);
-    assert!(service.is_none(), "OAuth has no such policies");
+    assert!(
+        service.is_none(),
+        "scope policies are rejected for plain OAuth clients"
+    );
 }
 
 #[test]

@@ -111,7 +111,10 @@ fn supports_saml_release_policies() {
     assert!(service.is_none());
     assert!(report.errors[0].message.contains("supported are"));
     let (service, _) = parse_with(&extra);
-    assert!(service.is_none(), "a CAS application has no entity id");
+    assert!(
+        service.is_none(),
+        "SAML release policies are rejected for CAS services"
+    );
 }
 
 #[test]

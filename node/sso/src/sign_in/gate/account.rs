@@ -96,8 +96,8 @@ pub(super) async fn check_account(
 
 /// Reloads the attributes of a session's user. Returns whether an optional source was unavailable.
 ///
-/// During an outage, a browser session falls back to its stored attributes, which the browser would
-/// get as well.
+/// During an outage, a browser session falls back to its stored attributes, which single sign-on
+/// would release anyway.
 pub(super) async fn reload_attributes(
     context: &RequestContext<'_>,
     session: &mut Session,

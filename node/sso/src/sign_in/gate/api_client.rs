@@ -62,7 +62,7 @@ pub struct ApiLogin {
     start: LoginStart,
 }
 
-/// A user, as `/v1/users` returns them.
+/// The user profile that `/v1/users` returns.
 #[non_exhaustive]
 pub struct UserProfile {
     /// The user name.
@@ -88,7 +88,8 @@ pub async fn authenticate_api_client<'a>(
         code,
         service,
     } = credentials;
-    // Defer first, so that the password is checked only once.
+    // Ask the proxy for a longer timeout first, so that the retry does not check the password a
+    // second time.
     if defer_for_hook(context).await {
         return Err(ApiLoginError::Unavailable);
     }
@@ -132,7 +133,8 @@ pub async fn authenticate_api_client<'a>(
     })
 }
 
-/// Reports a denial or an interrupt like an incorrect password.
+/// Calls the login hook, if one is configured. A denial or an interrupt is reported like an
+/// incorrect password.
 async fn run_login_hook(
     context: &RequestContext<'_>,
     user: &mut User,
@@ -218,7 +220,8 @@ async fn verify_code(
 }
 
 impl ApiLogin {
-    /// As in Apereo CAS, there is no remember-me, because an API client can log in again.
+    /// Builds the session parameters. As in Apereo CAS, there is no remember-me, because an API
+    /// client can log in again.
     fn into_new_session(self, lifetimes: ServiceLifetimes) -> NewSession {
         NewSession {
             principal: self.principal,

@@ -95,7 +95,8 @@ pub(super) fn authorize<'a>(
                 &principal_for_request(context, &session.tgt.principal),
             )?;
         }
-        // The client address is the service's, so the exemptions from the time of issue apply.
+        // The request comes from the service's address rather than the user's, so keep the
+        // exemptions that applied when the ticket was issued.
         AuthorizationPurpose::Validation(issued_at) => {
             expire_factors(context, &mut session, issued_at);
             check(&session, &session.tgt.principal)?;

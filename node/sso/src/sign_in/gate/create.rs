@@ -165,7 +165,8 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
         .user_sessions_bounded(&user.name)
         .filter(has_id)
         .peekable();
-    // If the newest session is the user's own, that login has already cleaned up.
+    // If the newest session belongs to this account, the previous owner's sessions were ended when
+    // it was created.
     if sessions.peek().is_some_and(is_foreign) {
         for session in sessions.filter(is_foreign).collect::<Vec<_>>() {
             end_other_session(
@@ -179,7 +180,7 @@ async fn end_previous_owner_sessions(context: &RequestContext<'_>, user: &User) 
     }
 }
 
-/// Ends a session other than that of this request, and notifies its services.
+/// Ends a session other than the current one, and sends logout requests to its services.
 pub(in crate::sign_in) async fn end_other_session(
     context: &RequestContext<'_>,
     session: Session,

@@ -23,8 +23,8 @@ use castor_util::boxed;
 
 /// The feature that a node advertises if it supports the login hook.
 pub const HOOK_FEATURE: &str = "hook";
-/// A ticket may be stamped this long after its request arrived, which is when its factor is checked. Twice the longest
-/// `http.request_timeout`.
+/// The maximum delay between the arrival of a request, when its factor is checked, and the
+/// timestamp of its ticket. This is twice the longest `http.request_timeout`.
 const MAX_ISSUE_DELAY_MS: u64 = 10 * 60_000;
 
 /// The reason why the hook stopped a user.
@@ -52,7 +52,7 @@ impl HookMetrics {
     /// Registers the counter.
     ///
     /// # Errors
-    /// The metric is registered already.
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let verdicts = IntCounterVec::new(
             Opts::new(
@@ -128,8 +128,8 @@ pub(in crate::sign_in) fn next_hook_event(
         .then_some(HookEvent::Service)
 }
 
-/// Returns whether a configured hook has not seen this login, which predates it or took place on a
-/// node without it.
+/// Returns whether a hook is configured but has no verdict for this login. That includes logins
+/// from before the hook was configured, and from nodes without it.
 pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &User) -> bool {
     next_hook_event(context, user, None).is_some()
 }
@@ -161,7 +161,7 @@ pub(in crate::sign_in) async fn run_hook(
 }
 
 /// Returns a digest that changes with the user's factors, even if one is replaced by another of the
-/// same kind. `None` if they are unreadable.
+/// same kind. Returns `None` if they are unreadable.
 pub(in crate::sign_in) fn factors_digest(
     context: &RequestContext<'_>,
     user: &UserName,
@@ -206,7 +206,9 @@ fn has_visited(
     let has_expired = login.has_factor_or_waiver() && is_expired_at(tickets.now());
     let visits = tickets.visited_services(session.key());
     visits.iter().any(|(key, visit)| {
-        // The hook may have required the factor. An expired one still gets a proxy ticket.
+        // The hook may have required the factor, so once it has expired, only visits after the
+        // expiry are proof. Proxy tickets are not, because they are issued despite an expired
+        // factor.
         let was_without_factor = is_expired_at(visit.stamp.saturating_sub(MAX_ISSUE_DELAY_MS))
             && !visit.ticket.starts_with(TicketKind::Pt.prefix());
         // Earlier visits are inherited from a session that this one has replaced.

@@ -56,7 +56,8 @@ pub(super) fn expire_factors(
     if !is_expired(session.tgt.authenticated_at) {
         return;
     }
-    // An older node knows only the start of the session, or no age at all. It would send the user back to the service.
+    // Older nodes measure a factor's age from the start of the session, or never expire it. All
+    // nodes must agree, or an older one would send the user back to the service without a prompt.
     let (login, all_have_gate) = (
         &session.tgt.principal.login,
         tickets.all_support_format(GATE_FEATURE),
@@ -77,8 +78,8 @@ pub(super) fn expire_factors(
     }
 }
 
-/// Returns the factors of which the user still has to verify one, for a service or for a login
-/// without a service.
+/// Returns the factors that would satisfy an unmet MFA requirement of the service, or of a login
+/// without a service. Any one of them is enough.
 pub(in crate::sign_in) fn missing_factors(
     context: &RequestContext<'_>,
     service: Option<&RegisteredService>,
@@ -96,7 +97,7 @@ pub(in crate::sign_in) fn missing_factors(
             .or(service.and_then(RegisteredService::login_protocol)),
     };
     let mut rule = evaluate_global_rule(&config.factors, principal, &facts);
-    // An older node would take unknown attributes for absent ones, and skip an MFA trigger.
+    // An older node would treat unknown attributes as absent, and skip an MFA trigger.
     let may_be_misread = || {
         principal.attributes.has_source_outage()
             && !context.sso.tickets.all_support_format(GATE_FEATURE)

@@ -17,7 +17,7 @@ use castor_upstream::hook::HookEvent;
 /// Creates the proxy-granting ticket of a validation.
 ///
 /// # Errors
-/// The session has ended, or the cluster cannot store it now.
+/// Fails if the session has ended, or the cluster cannot store the ticket now.
 pub async fn create_proxy_grant(
     context: &RequestContext<'_>,
     claim: &ClaimRequest<'_>,
@@ -130,7 +130,8 @@ impl ProxyGrant {
             Some(id) => services
                 .by_id(id)
                 .is_some_and(|service| may_proxy(&service)),
-            // A ticket of release 0.1 does not name its service, so it may be any of those in the session.
+            // A ticket issued by release 0.1 does not name its holder, which may be any service
+            // that the session has visited.
             None => {
                 let may_hold =
                     |service: &RegisteredService| may_proxy(service) && !has_ended(service.id);

@@ -1,7 +1,8 @@
-//! Ends pending logins: those between the first factor and the session.
+//! Revokes pending logins, which have passed the first factor but have no session yet.
 //!
-//! A pending login may exist only in a browser, so it cannot be deleted. It records the user's latest revocation when it starts,
-//! and ends when there is a later one. Sessions and tickets never read revocations.
+//! A pending login may exist only in a browser, so it cannot be deleted. It records the user's
+//! latest revocation when it starts, and ends when there is a later one. Sessions and tickets never
+//! read revocations.
 
 use std::time::Duration;
 
@@ -56,7 +57,7 @@ pub(crate) struct LoginStart {
     time: TicketTime,
     /// Revocations up to this time came before the login.
     revocation: TicketTime,
-    /// `None` without a password, or if the source does not show changes.
+    /// `None` if the login used no password, or if the source does not report password changes.
     password: Option<PasswordVersion>,
 }
 
@@ -97,7 +98,8 @@ impl LoginStart {
     /// Returns whether the password has changed since the first factor.
     pub(super) fn has_password_changed(self, replica: &Replica, current: &AccountDetails) -> bool {
         let age = Duration::from_millis(replica.now().millis_since(self.time) + CLOCK_SKEW_MS);
-        // A hash that this node had before the login may differ from that of the first node in its salt alone.
+        // Ignore a hash that this node loaded before the login. The node that verified the password
+        // may have the same password with a different salt.
         let is_newer = current
             .password_loaded_at
             .is_none_or(|loaded| loaded.elapsed() <= age);

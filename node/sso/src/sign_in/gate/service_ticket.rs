@@ -207,7 +207,7 @@ pub enum ConsumeTicketError {
 /// Consumes a ticket.
 ///
 /// # Errors
-/// [`ConsumeTicketError`]
+/// Fails if the ticket is invalid, or if this node cannot decide whether it was already used.
 pub async fn consume(
     context: &RequestContext<'_>,
     claim: &ClaimRequest<'_>,

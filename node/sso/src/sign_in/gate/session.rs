@@ -73,7 +73,7 @@ pub(super) struct GrantSessions {
     /// The session that keeps the credential alive: the same one, or its successor after the user
     /// logged in again.
     pub(super) current: TicketKey,
-    /// Whether only token refreshes keep that session from its idle timeout.
+    /// Whether only token refreshes keep that session from timing out.
     pub(super) is_browser_idle: bool,
 }
 

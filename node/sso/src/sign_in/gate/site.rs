@@ -30,7 +30,8 @@ impl Deref for SiteSession {
 /// Authorizes a session for a site.
 ///
 /// # Errors
-/// Unless the denial is temporary, the user must be sent to the login page, which audits the cause.
+/// Fails if the session may not access the site. Unless the denial is temporary, the user must be
+/// sent to the login page, which audits the cause.
 pub async fn authorize_site(
     context: &RequestContext<'_>,
     site: &BuiltInSite,

@@ -37,7 +37,7 @@ impl ActiveClient {
     /// Checks that a service is an active OAuth client.
     ///
     /// # Errors
-    /// Returns [`Denial::ServiceClosed`], in which case every endpoint must refuse the client.
+    /// Returns [`Denial::ServiceClosed`] if it is not. Every endpoint must then refuse the client.
     pub fn new(
         context: &RequestContext<'_>,
         service: Arc<RegisteredService>,
@@ -146,7 +146,7 @@ pub struct TokenOrigin {
 pub struct PresentedToken<'a> {
     /// The grant to which the token belongs.
     pub grant: GrantId,
-    /// `None` in a token of release 0.1.
+    /// `None` if release 0.1 issued the token.
     pub origin: Option<TokenOrigin>,
     /// The scopes that were permitted and consented to.
     pub scopes: &'a [String],
@@ -161,18 +161,18 @@ pub struct AuthorizedGrant {
     pub authorized: Authorized<'static>,
     /// The grant.
     pub grant: GrantId,
-    /// Must be included in the tokens.
+    /// The origin, which must be sealed into each token.
     pub origin: TokenOrigin,
     /// The scopes of the token that the client is still permitted.
     pub scopes: Vec<String>,
-    /// When the grant ends. A revocation is not remembered for longer.
+    /// When the grant expires. A revocation is remembered only until then.
     pub expires_at: TicketTime,
-    /// The number of the refresh token that the client gets, if any.
+    /// The sequence number of the refresh token that the client gets, if any.
     pub refresh_number: Option<u64>,
 }
 
 impl AuthorizedGrant {
-    /// Ends the offline session of a grant whose first tokens could not be written.
+    /// Ends the offline session of a grant whose first tokens could not be created.
     pub async fn discard(self, context: &RequestContext<'_>) {
         if self.authorized.session().offline.is_some() {
             // On failure the session just expires, because no token refers to it.
@@ -558,7 +558,7 @@ pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, cl
 /// Proof that a client may receive a token for itself now.
 #[non_exhaustive]
 pub struct AuthorizedClient {
-    /// Must be included in the token.
+    /// The origin, which must be sealed into the token.
     pub origin: TokenOrigin,
     /// The granted scopes.
     pub scopes: Vec<String>,

@@ -42,7 +42,7 @@ const PROMPT_LIFETIME: Duration = Duration::from_secs(5 * 60);
 const ENROLLMENT_LIFETIME: Duration = Duration::from_secs(20 * 60);
 /// Enough time to enroll at Duo first.
 const DUO_LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// Per login attempt.
+/// After this many failures in one attempt, the user has to enter the password again.
 pub(super) const MAX_FAILURES: u8 = 5;
 /// The cookie that binds attempts to their browser.
 pub(super) const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
@@ -67,7 +67,7 @@ pub(super) struct PendingMfa {
     #[serde(rename = "wanted")]
     pub(super) accepted_factors: Vec<String>,
     pub(super) tries: u8,
-    /// Digest of the cookie.
+    /// The digest of the attempt cookie.
     pub(super) browser: String,
     /// During an enrollment, the new TOTP secret and recovery codes.
     #[serde(default)]
@@ -90,13 +90,14 @@ pub(super) struct PendingMfa {
     /// does not set it.
     #[serde(default)]
     pub(super) deadline: Option<TicketTime>,
-    /// When the user authenticated, if the login hook has interrupted since.
+    /// When the user authenticated, if the login hook has since interrupted the login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) authenticated_at: Option<TicketTime>,
-    /// Earlier releases do not set it; see [`login_start`].
+    /// The state at the time of the first factor. Earlier releases do not set it; see
+    /// [`login_start`].
     #[serde(default)]
     start: Option<LoginStart>,
-    /// Set for a sealed attempt, except by earlier releases.
+    /// Set if the attempt is sealed. Earlier releases do not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) witness: Option<RestartWitness>,
     /// Whether the page carries this state instead of a ticket id.
@@ -117,8 +118,8 @@ pub(super) struct DuoState {
 }
 
 impl PendingMfa {
-    /// Creates an attempt that any of `factors` completes. `browser` is the value of the attempt
-    /// cookie.
+    /// Creates an attempt that any of `factors` completes. `browser_cookie` is the value of the
+    /// attempt cookie.
     pub(super) fn new(
         auth: AuthenticatedLogin,
         factors: &[Factor],

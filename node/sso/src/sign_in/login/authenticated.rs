@@ -17,7 +17,7 @@ use castor_web::pages::FactorNotice;
 /// A login whose first factor has been verified.
 pub(super) struct AuthenticatedLogin {
     pub(super) principal: User,
-    /// The handler that accepted the password.
+    /// The handler that verified the first factor.
     pub(super) handler: &'static str,
     pub(super) options: LoginOptions,
     pub(super) start: LoginStart,
@@ -28,7 +28,8 @@ pub(super) struct AuthenticatedLogin {
     /// A page to display before the redirect to the service.
     pub(super) interstitial: Option<Interstitial>,
     pub(super) idp_requests: IdpRequests,
-    /// When the user authenticated, if the login hook has interrupted since. Unlike `earlier`, it needs no session.
+    /// When the user authenticated, if the login hook has since interrupted the login. Unlike
+    /// `previous_session`, it does not refer to a session.
     pub(super) authenticated_at: Option<TicketTime>,
 }
 
@@ -78,7 +79,7 @@ pub(super) enum Interstitial {
     Factor(FactorNotice),
 }
 
-/// A remote definition, because the LDAP crate does not depend on serde.
+/// Mirrors `ExpiryWarning` for serialization, because the LDAP crate does not depend on serde.
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "ExpiryWarning")]
 enum StoredExpiryWarning {

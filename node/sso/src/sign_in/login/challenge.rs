@@ -13,7 +13,8 @@ pub(in crate::sign_in) const CHALLENGE_DECIDERS_FEATURE: &str = "challenge-decid
 /// Enough to encode three members with names of the maximum length.
 const MAX_DECIDERS_BYTES: usize = 256;
 
-/// When a challenge was issued, and which nodes decide whether it was used (rule 42).
+/// When a challenge was issued, and which nodes decide whether it was used (rule 42 in
+/// `docs/internals/claims.md`).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ChallengeParams {
     pub(super) issued_at: WallMs,
@@ -65,9 +66,9 @@ impl ChallengeParams {
         }
     }
 
-    /// *Security*: the signature covers the time and the deciders too. An assertion therefore
-    /// always results in the same claim at the same nodes, and that claim lasts as long as the
-    /// assertion is valid.
+    /// Derives the challenge. *Security*: the signature covers the time and the deciders too. An
+    /// assertion therefore always results in the same claim at the same nodes, and that claim lasts
+    /// as long as the assertion is valid.
     pub(super) fn challenge(&self, execution: &str) -> Challenge {
         let mut hasher = match &self.deciders {
             AcceptorSet::Voters => {

@@ -107,8 +107,8 @@ async fn complete_duo_login(
     complete_login(context, &request, auth).await
 }
 
-/// Handles a callback without an attempt. After the back button, the browser already has a
-/// session; otherwise it gets the login form.
+/// Handles a callback without an attempt. If the user pressed the back button, the browser already
+/// has a session; otherwise it gets the login form.
 async fn restart_duo_login(context: &RequestContext<'_>, execution: &str) -> Response {
     match restore_login_request(context, execution) {
         Ok(request) => handle_missing_attempt(context, &request).await,

@@ -21,7 +21,7 @@ use castor_factors::totp::TotpSecret;
 use castor_services::factors::Factor;
 use castor_user::UserName;
 
-/// Derives a TOTP secret and recovery codes. `browser` is the value of the attempt cookie.
+/// Derives a TOTP secret and recovery codes. `browser_cookie` is the value of the attempt cookie.
 pub(super) fn derive_enrollment_secrets(
     tickets: &Tickets,
     browser: &str,

@@ -39,7 +39,7 @@ const COOKIE_DIGITS: usize = 32;
 pub(super) struct PendingInterrupt {
     /// The sealed login request.
     pub(super) execution: String,
-    /// Digest of the cookie.
+    /// The digest of the interrupt cookie.
     browser: String,
     pub(super) progress: InterruptProgress,
     pub(super) waiting: InterruptedStep,
@@ -49,7 +49,7 @@ pub(super) struct PendingInterrupt {
 #[derive(Serialize, Deserialize)]
 pub(super) struct InterruptProgress {
     pub(super) resumed: ResumedInterrupt,
-    /// In ticket time. No further interrupt extends it.
+    /// The ticket time by which the user must finish. Further interrupts do not extend it.
     deadline: TicketTime,
 }
 
@@ -83,7 +83,7 @@ pub(super) struct SuspendedLogin {
     authenticated_at: TicketTime,
     /// The digest of the user's factors, or `None` if they were unreadable.
     factors: Option<String>,
-    /// Earlier releases do not set it.
+    /// The state at the time of the first factor. Earlier releases do not set it.
     #[serde(default)]
     start: Option<LoginStart>,
 }
@@ -212,8 +212,8 @@ async fn store_interrupt(sso: &Sso, pending: &PendingInterrupt) -> Result<String
     .await
 }
 
-/// Returns `None` if the state was already consumed, has expired, or belongs to another
-/// browser.
+/// Consumes the stored interrupt. Returns `None` if it was already consumed, has expired, or
+/// belongs to another browser.
 pub(super) async fn take_interrupt(
     context: &RequestContext<'_>,
     state_id: &str,
@@ -233,8 +233,8 @@ pub(super) async fn take_interrupt(
     }))
 }
 
-/// Returns `None` if the authentication handler or the step-up session is gone, or if the
-/// login's passkey may have been removed.
+/// Restores a suspended login. Returns `None` if the authentication handler or the step-up session
+/// is gone, or if the login's passkey may have been removed.
 pub(super) fn restore_login(
     context: &RequestContext<'_>,
     suspended: SuspendedLogin,

@@ -232,8 +232,8 @@ pub fn is_on_shared_computer(context: &RequestContext<'_>) -> bool {
     context.is_from_network(&context.sso.config.load().passkeys.shared_networks)
 }
 
-/// Requires support on all nodes, because an older node would drop the passkey flag from
-/// records.
+/// Returns whether passkeys can be used. All nodes must support them, because an older node would
+/// drop the passkey flag from records.
 fn passkeys_enabled(sso: &Sso) -> bool {
     sso.config.load().passkeys.is_enabled()
         && sso.factors.is_some()

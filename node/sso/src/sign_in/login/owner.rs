@@ -47,7 +47,7 @@ fn is_site_blocked(sso: &Sso, site: &RegisteredService, ownership: RecordOwnersh
     }
 }
 
-/// Returns the factors of which the user still has to verify one. A user who does not own the
+/// Returns the factors that would satisfy an unmet MFA requirement. A user who does not own the
 /// record is subject only to the general requirements, except at Castor's own sites.
 pub(super) fn required_factors(
     context: &RequestContext<'_>,
@@ -73,8 +73,8 @@ pub(super) fn required_factors(
 /// Binds the record to the user's account id in the background, after a factor was verified or
 /// enrolled.
 pub fn bind_mfa_owner(sso: &Sso, factors: &MfaManager, user: &User) {
-    // After an upgrade, every user needs binding at their first login. Without a permit, it
-    // waits for a later login.
+    // After an upgrade, every first login binds a record, so concurrency is limited. Without a
+    // permit, the record is bound at a later login.
     let Some(permit) = factors.try_acquire_binding_permit() else {
         return;
     };

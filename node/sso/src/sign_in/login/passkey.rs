@@ -56,7 +56,7 @@ impl PasskeyDenial {
         }
     }
 
-    /// Displays the same error for a key that is unknown, was removed, or belongs to a deleted
+    /// Creates the same denial for a key that is unknown, was removed, or belongs to a deleted
     /// account.
     fn unknown(message: &str) -> Self {
         Self::new(
@@ -150,7 +150,8 @@ async fn authenticate_passkey(
         parsed.ok_or_else(|| PasskeyDenial::unknown("the WebAuthn response cannot be read"))?;
     let issued_at = params.issued_at;
     let expiry = issued_at.saturating_add(MAX_VALUE_LIFETIME_MS);
-    // The client controls the time. A future one would keep the claim in memory for longer.
+    // The client supplies `issued_at`, and a time in the future would keep the claim in memory for
+    // longer.
     let now = context.sso.tickets.date_now();
     if now >= expiry || issued_at > now + MAX_CLOCK_SKEW_MS {
         return Err(PasskeyDenial::new(
@@ -183,8 +184,8 @@ async fn authenticate_passkey(
     })
 }
 
-/// Consumes the challenge. Returns the user's record as read from the quorum, and whether this
-/// node had to do without one.
+/// Consumes the challenge. Returns the user's record as read from the quorum, and whether the
+/// quorum override was used.
 async fn consume_challenge(
     context: &RequestContext<'_>,
     factors: &MfaManager,

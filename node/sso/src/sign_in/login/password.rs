@@ -24,7 +24,7 @@ use castor_web::pages::{
     AccountProblem, ErrorPageKind, LoginFailure, NewPasswordFailure, NewPasswordPage, Page,
 };
 
-/// Fields of the form for a new password, apart from the old one.
+/// The fields of the password change form, except for the old password.
 #[derive(Default)]
 pub(super) struct NewPasswordForm {
     pub(super) new: Zeroizing<String>,
@@ -186,8 +186,8 @@ async fn log_in_after_change(
         CredentialResult::Accepted {
             principal, handler, ..
         } => {
-            // This login has the new password, so its own revocation must not end it. Nor must a directory
-            // replica that still has the old change time.
+            // This login used the new password, so it starts after the revocation above. It records
+            // no password version, because a directory replica may still report the old one.
             let start = LoginStart::new(
                 &context.sso.replica,
                 &principal.name,

@@ -156,7 +156,7 @@ pub fn resolve_login_request(
 pub fn refuse_login(context: &RequestContext<'_>, refusal: &LoginRefusal) -> Response {
     match refusal {
         LoginRefusal::Malformed(cause) => {
-            // The value is untrusted, so it is not logged.
+            // The parameter value is untrusted, so the audit event omits it.
             let message = format!("malformed request: {cause}");
             let cause = RefusalDetails::new(RefusalReason::MalformedRequest, None);
             context.audit_refusal(
@@ -170,7 +170,8 @@ pub fn refuse_login(context: &RequestContext<'_>, refusal: &LoginRefusal) -> Res
         LoginRefusal::ServiceNotAllowed => context.error(ErrorPageKind::UnknownService),
         LoginRefusal::Untrusted => context.error(ErrorPageKind::BadRequest),
         LoginRefusal::Redirect(url) => context.redirect(url),
-        // Not 503: a proxy would take the node out of service for the outage of another server.
+        // Avoid status 503, or a proxy would take this node out of service because another server
+        // is down.
         LoginRefusal::NotConfigured | LoginRefusal::Unavailable => {
             context.error(ErrorPageKind::Internal)
         }

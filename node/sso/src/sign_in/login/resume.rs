@@ -29,12 +29,12 @@ pub(super) async fn resume_interrupt(
     state_id: &str,
     is_posted: bool,
 ) -> Response {
-    // Defer before the state is consumed.
+    // Ask the proxy for a longer timeout first, because its retry needs the unconsumed state.
     if defer_for_hook(context).await {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
     let pending = match take_interrupt(context, state_id).await {
-        // Only Castor's own form accepts terms.
+        // Terms can be accepted only by posting Castor's own form.
         Ok(Some(pending))
             if is_posted || pending.progress.resumed.kind == InterruptKind::Redirect =>
         {

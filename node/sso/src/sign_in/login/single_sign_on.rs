@@ -36,7 +36,7 @@ pub async fn login_with_cookie(
         {
             return context.error(ErrorPageKind::NotReady);
         }
-        // A missing member may have seen a later use.
+        // An unreachable node may have seen a more recent use of the session.
         Some(SessionLookup::Idle(_))
             if context.retry() == RetryMode::ByProxy
                 && !context.sso.tickets.is_fully_connected() =>

@@ -263,8 +263,8 @@ pub(super) async fn run_login_hooks(
     establish_session(context, request, auth).await
 }
 
-/// Prompts for a second factor if needed. An old login at an external IdP must first be renewed
-/// before it can enroll one.
+/// Prompts for a second factor if needed. If the login at an external IdP is not recent, the user
+/// must reauthenticate there before enrolling a factor.
 pub(super) async fn require_factor_after_hook(
     context: &RequestContext<'_>,
     request: &LoginRequest,

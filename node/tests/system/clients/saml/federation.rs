@@ -182,7 +182,7 @@ fn swamid_release_tests_receive_exactly_their_attributes() {
     let folder = folder
         .permissions(fs::Permissions::from_mode(0o755))
         .tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("create a folder");
     let root = folder.path();
     let demo = start_castor(root);
     let ([port], services) = (free_ports(), services());
@@ -276,7 +276,7 @@ fn run_for_stdout(demo: &DemoCluster, command: &[&str]) -> String {
 /// Returns the release decisions that Castor audited for the login to `service`.
 fn decisions(demo: &DemoCluster, service: &FederationSp) -> Vec<Value> {
     let entity_id = entity_id(service.name);
-    wait::until("the sign-in is recorded", TIMEOUT, || {
+    wait::until("the login is audited", TIMEOUT, || {
         let output = run_for_stdout(
             demo,
             &[
@@ -323,7 +323,7 @@ fn check_release_explanations(demo: &DemoCluster) {
     }
     assert!(
         !run_for_stdout(demo, &["audit", "why"]).contains("held back"),
-        "these are no refusals"
+        "withheld attributes are not listed as refusals"
     );
 }
 
@@ -346,7 +346,7 @@ fn start_castor(root: &Path) -> DemoCluster {
 /// Returns the path of the file.
 fn write(root: &Path, name: &str, text: &str) -> String {
     let path = root.join(name);
-    fs::write(&path, text).expect("a file");
+    fs::write(&path, text).expect("write a file");
     path.display().to_string()
 }
 
@@ -499,8 +499,8 @@ impl FederationSp {
                         {
                             let (before, _) = map
                                 .split_once(&format!("\" id=\"{id}\""))
-                                .expect("it is in the map");
-                            let name = before.rsplit('"').next().expect("its name");
+                                .expect("the attribute is in the map");
+                            let name = before.rsplit('"').next().expect("the attribute's name");
                             requested.leaf(
                                 MD,
                                 "RequestedAttribute",

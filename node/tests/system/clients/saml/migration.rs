@@ -16,7 +16,7 @@ pub(super) const STORED_NAME: &str = "kPtJ2Vb0n5c3rQ+yN1x/Zw8eGhE=";
 
 /// Imports a Shibboleth table with a NameID for this SP.
 pub(super) fn import_name_ids(demo: &DemoCluster, sp: &TestSp) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("create a folder");
     let file = folder.path().join("shibpid.csv");
     let (user, entity_id) = (&demo.cluster.username, sp.url("/metadata"));
     let table = format!(
@@ -24,14 +24,15 @@ pub(super) fn import_name_ids(demo: &DemoCluster, sp: &TestSp) {
          https://idp.example.edu/idp\t{entity_id}\tb2xk\t{user}\t7\tNULL\t2020-03-02 08:00:00\t2021-05-04 10:00:00\n\
          https://idp.example.edu/idp\t{entity_id}\t{STORED_NAME}\t{user}\t7\tNULL\t2021-05-04 11:00:00\tNULL\n"
     );
-    fs::write(&file, table).expect("a file");
+    fs::write(&file, table).expect("write a file");
     run(demo, &["saml", "import-ids", &file.display().to_string()]);
 }
 
 /// Imports the folder of an Apereo CAS installation. Every node then has its certificate in the metadata.
 pub(super) fn import_signing_key(demo: &DemoCluster) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("a key");
+    let folder = tempfile::tempdir().expect("create a folder");
+    let key =
+        KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("generate a key");
     let parameters = CertificateParams::new(Vec::new()).expect("parameters");
     let certificate = parameters.self_signed(&key).expect("a certificate").pem();
     let entity_id = "https://cas.example.edu/idp";
@@ -40,7 +41,7 @@ pub(super) fn import_signing_key(demo: &DemoCluster) {
     );
     let write = |name: &str, text: &str| {
         let path: &Path = folder.path();
-        fs::write(path.join(name), text).expect("a file");
+        fs::write(path.join(name), text).expect("write a file");
     };
     write("idp-signing.key", &key.serialize_pem());
     write("idp-signing.crt", &certificate);

@@ -29,7 +29,7 @@ fn cas_services(demo: &DemoCluster, visitor: &mut Visitor) -> [String; 2] {
         .body
         .split_once("<a class=\"button\" href=\"")
         .expect("a link");
-    let second = link.split('"').next().expect("its end");
+    let second = link.split('"').next().expect("a closing quote");
     [first, second.replace("&#x2f;", "/")]
 }
 
@@ -146,7 +146,11 @@ fn check_login_and_logout_in_chromium(demo: &DemoCluster, sps: &TestSps) {
             wait::poll(RELOAD_AFTER, has_text)
         };
         let login_page = wait::poll(TIMEOUT, shows_login);
-        assert!(login_page.is_some(), "{} still knows them", sp.name);
+        assert!(
+            login_page.is_some(),
+            "{} still has the user's session",
+            sp.name
+        );
     }
 }
 
@@ -171,5 +175,8 @@ fn check_login_across_three_nodes(demo: &mut DemoCluster, sps: &TestSps) {
     let page = visitor.follow(&home, response);
     assert_eq!(page.header("x-seen-mail"), MAIL, "{}", page.body);
     let page = user.get(&format!("{}/login", demo.cluster.front));
-    assert!(!page.is_login_form(), "the session is everywhere");
+    assert!(
+        !page.is_login_form(),
+        "the session is valid on the remaining nodes"
+    );
 }

@@ -59,7 +59,7 @@ impl TestSps {
             .prefix("castor-saml-")
             .permissions(fs::Permissions::from_mode(0o755))
             .tempdir();
-        let folder = folder.expect("a folder");
+        let folder = folder.expect("create a folder");
         let root = folder.path();
         write_files(demo, root);
         let ports: [u16; 5] = free_ports();
@@ -120,14 +120,14 @@ impl TestSps {
             assert_eq!(metadata.status, 200, "{}", metadata.body);
             let (_, rest) = metadata.body.split_once("entityID=\"").expect("metadata");
             let file = self.folder.path().join(format!("{id}.xml"));
-            fs::write(&file, &metadata.body).expect("a file");
+            fs::write(&file, &metadata.body).expect("write a file");
             let overrides = sp.definition.as_object().expect("an object");
             if overrides.is_empty() {
                 let (file, name) = (file.display().to_string(), sp.name);
                 let add = ["saml", "add", &file, "--name", name, "--attributes", "mail"];
                 run(demo, &add);
                 // The metadata is now stored in the cluster.
-                fs::remove_file(&file).expect("it was there");
+                fs::remove_file(&file).expect("remove the metadata file");
                 continue;
             }
             let mut definition = json!({
@@ -145,10 +145,10 @@ impl TestSps {
                 definition[name] = value.clone();
             }
             let file = self.folder.path().join(format!("{id}.json"));
-            fs::write(&file, definition.to_string()).expect("a file");
+            fs::write(&file, definition.to_string()).expect("write a file");
             run(demo, &["services", "put", &file.display().to_string()]);
         }
-        wait::until("every node knows the applications", TIMEOUT, || {
+        wait::until("every node has loaded the SPs", TIMEOUT, || {
             let sp_count = |node| {
                 let listed = demo.admin(node, &["saml", "list", "--json"]);
                 let listed: Value = serde_json::from_slice(&listed.stdout).ok()?;
@@ -183,7 +183,8 @@ fn script_sp(name: &'static str, port: u16) -> TestSp {
 
 /// Writes the key that all SPs share, and the IdP's metadata.
 pub(super) fn write_files(demo: &DemoCluster, root: &Path) {
-    let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("a key");
+    let key =
+        KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("generate a key");
     let parameters = CertificateParams::new(Vec::new()).expect("parameters");
     let certificate = parameters.self_signed(&key).expect("a certificate");
     let metadata = format!("{}/idp/metadata", demo.cluster.front);
@@ -202,9 +203,9 @@ pub(super) fn write_files(demo: &DemoCluster, root: &Path) {
         ("idp.xml", metadata),
     ];
     for (name, text) in files {
-        fs::write(root.join(name), text).expect("a file");
+        fs::write(root.join(name), text).expect("write a file");
     }
-    fs::create_dir_all(root.join("site/app")).expect("a folder");
+    fs::create_dir_all(root.join("site/app")).expect("create a folder");
     for page in ["site/index.html", "site/app/index.html"] {
         fs::write(root.join(page), "welcome\n").expect("a page");
     }
@@ -227,14 +228,15 @@ pub(super) fn start_shibd(demo: &DemoCluster, root: &Path, settings: &str) -> Ex
     let file = root.join("shibboleth2.xml");
     fs::write(&file, settings).expect("the settings can be written");
     let logs = root.join("shibd");
-    fs::create_dir(&logs).expect("a folder");
+    fs::create_dir(&logs).expect("create a folder");
     let mut serve = Command::new("/usr/sbin/shibd");
     serve.args(["-f", "-F", "-c"]).arg(file);
     serve.arg("-p").arg(root.join("shibd.pid"));
     let socket = root.join("shibd.sock");
     let process = ExternalProcess::start_until(&serve, &logs, || socket.exists());
     // Apache may run as a different user.
-    fs::set_permissions(&socket, fs::Permissions::from_mode(0o777)).expect("it is ours");
+    fs::set_permissions(&socket, fs::Permissions::from_mode(0o777))
+        .expect("set the socket's permissions");
     process
 }
 
@@ -262,7 +264,7 @@ pub(super) fn start_apache(root: &Path, config: &str, port: u16) -> ExternalProc
 
 fn spawn_express(root: &Path, port: u16) -> ExternalProcess {
     let logs = root.join("express");
-    fs::create_dir(&logs).expect("a folder");
+    fs::create_dir(&logs).expect("create a folder");
     let mut serve = Command::new("node");
     serve
         .arg(client_file("saml/node_saml.js"))
@@ -274,7 +276,7 @@ fn spawn_express(root: &Path, port: u16) -> ExternalProcess {
 
 fn spawn_flask(root: &Path, pysaml2: u16, python3_saml: u16) -> ExternalProcess {
     let logs = root.join("flask");
-    fs::create_dir(&logs).expect("a folder");
+    fs::create_dir(&logs).expect("create a folder");
     let mut serve = Command::new(installed_path("system-venv/bin/python"));
     serve
         .arg(client_file("saml/python_saml.py"))

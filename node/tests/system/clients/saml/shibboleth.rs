@@ -45,7 +45,7 @@ pub(super) fn check_requested_mfa(demo: &DemoCluster, sp: &TestSp) {
     let action = unescape_html(between(&prompt.body, "action=\"", "\""));
     let url = format!("{}/{action}", demo.cluster.front);
     let step = (wait::wall_ms() / 1000.0) as u64 / STEP_SECONDS;
-    let secret = TotpSecret::from_base32(&user.totp_secret).expect("a secret");
+    let secret = TotpSecret::from_base32(&user.totp_secret).expect("a valid TOTP secret");
     // The recovery code form repeats the same hidden fields.
     let mut fields = prompt.hidden_fields();
     fields.truncate(fields.len() / 2);
@@ -67,7 +67,9 @@ pub(super) fn check_ecp(demo: &DemoCluster, sp: &TestSp) {
         ("accept", "text/html; application/vnd.paos+xml"),
         ("paos", &versions),
     ];
-    let request = client.get_with_headers(&home, &headers).expect("an answer");
+    let request = client
+        .get_with_headers(&home, &headers)
+        .expect("a response");
     let header = between(&request.body, "<S:Header>", "</S:Header>");
     let consumer = unescape_html(between(header, "responseConsumerURL=\"", "\""));
     let state = between(header, "<ecp:RelayState", "</ecp:RelayState>");

@@ -1,8 +1,8 @@
 //! The Paxos proposer: consumes a service or proxy ticket (rules 4 to 9).
 //!
-//! Ballot 0 belongs to the issuer and needs no first phase. If the issuer does not answer, a fallback ballot with a
-//! random nonce goes through both phases. Only the claim that was decided is answered as valid. `search` fetches the
-//! ticket first if this node lacks it.
+//! Ballot 0 belongs to the issuer and needs no first phase. If the issuer does not answer, a
+//! fallback ballot with a random nonce goes through both phases. Only the request whose claim is
+//! decided succeeds. `search` fetches the ticket first if this node lacks it.
 
 mod search;
 
@@ -441,7 +441,7 @@ impl Engine {
         }
     }
 
-    /// Takes a vote into account. Returns the claim if it needs more votes.
+    /// Counts a vote. Returns the claim if it needs more votes.
     fn count_vote(
         &mut self,
         op_id: u64,

@@ -10,7 +10,8 @@ use super::{VoterChangeBlocked, VoterReplies};
 use crate::Engine;
 
 impl Engine {
-    /// The first list, after a poll in which no node had one; `None` if no voters are configured.
+    /// Creates the first list after a poll in which no node had one. Returns `None` if no voters
+    /// are configured.
     pub(super) fn make_first_list(
         &self,
         replies: &VoterReplies,
@@ -29,7 +30,8 @@ impl Engine {
                     .is_some_and(|reply| reply.record.history == VoterHistory::Complete)
         };
         let is_upgrade = names.has_majority(is_upgraded);
-        // Old state folders alone prove too little: they may be those of voters that were removed before the upgrade.
+        // Existing state folders are not enough evidence: they may belong to voters that were
+        // removed before the upgrade.
         let is_rolling_upgrade = is_upgrade
             && self
                 .voters
@@ -37,7 +39,7 @@ impl Engine {
                 .iter()
                 .any(|name| self.votes_as_legacy(name, &names));
         if !is_rolling_upgrade && !self.voters.is_started_alone {
-            // Any node that is missing may be the cluster that these nodes were meant to join.
+            // A missing node may belong to the cluster that these nodes were meant to join.
             let missing = names.select(|name| !self.has_replied(name, replies));
             if !missing.is_empty() {
                 return Err(VoterChangeBlocked::NotReady(missing));
@@ -49,8 +51,9 @@ impl Engine {
         Ok(Some(make_list(0, 0, names, replies)))
     }
 
-    /// The list with which nodes of release 0.2 vote. They announce only its digest. It is this node's target, or else the first
-    /// names of the cluster, which the chart and `castor setup` chose.
+    /// Finds the voter list of the nodes that run release 0.2, which announce only its digest. The
+    /// candidates are this node's target and the first few node names, which is what the Helm chart
+    /// and `castor setup` configured.
     fn find_legacy_voters(
         &self,
         replies: &VoterReplies,
@@ -180,7 +183,7 @@ impl Engine {
         2 * (1 + peers.count()) > self.cluster_size()
     }
 
-    /// A running node that has not replied may have a list, or another target.
+    /// Fails if a running node has not replied, since it may have a list or a different target.
     pub(super) fn require_all_replies(
         &self,
         replies: &VoterReplies,

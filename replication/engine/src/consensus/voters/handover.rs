@@ -11,7 +11,8 @@ impl Engine {
     /// Switches to another voter list. The previous voters may have decided the current codes, so
     /// this node abstains from them.
     pub(super) fn switch_voters(&mut self, names: VoterSet) {
-        // Their ticket ids change with the names, and rule 42 must still refuse them.
+        // A token's ticket id depends on the voter list. Mark the used tokens, so that rule 42
+        // still refuses them.
         for token in self.single_use.used_tokens() {
             self.votes.mark(token, None);
         }

@@ -24,7 +24,7 @@ pub type VoterReplies = BTreeMap<NodeName, VoterReply>;
 /// One step of the protocol. The host stores the resulting record before it sends the next input.
 #[derive(Clone, Debug)]
 pub struct VoterInput {
-    /// The record of the last output, or from the disk.
+    /// The record that the last step returned, or the one loaded from disk.
     pub record: VoterRecord,
     /// `factors.voters`.
     pub target: VoterSet,
@@ -61,10 +61,10 @@ pub enum VoterAction {
     Send(Vec<NodeName>, Box<VoterRequest>),
 }
 
-/// Why the list in force does not move to the target.
+/// Why the current voter list cannot be changed to the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VoterChangeBlocked {
-    /// Each target, with the nodes that have it.
+    /// The nodes are configured with different targets. Maps each target to its nodes.
     TargetsDiffer(BTreeMap<VoterSet, Vec<NodeName>>),
     /// These members run a release before 0.3.
     Legacy(VoterSet),
@@ -153,7 +153,8 @@ impl Engine {
                 .on_voter_replies(&replies, legacy)
                 .unwrap_or(VoterAction::None),
         };
-        // Before the reply: writers of MFA records must see that this voter has stopped.
+        // Publish the state before replying, because writers of MFA records must see that this
+        // voter has stopped.
         self.update_reachability();
         self.update_notice();
         self.reply(

@@ -124,7 +124,7 @@ impl Engine {
         ))
     }
 
-    /// The list to propose; `None` if the list is the target.
+    /// Returns the list to propose, or `None` if no change is needed.
     fn choose_successor(
         &self,
         list: &VoterList,
@@ -160,7 +160,7 @@ impl Engine {
                 .is_some_and(|reply| reply.phase == VoterPhase::Ready)
         };
         let unready = target.select(|name| !is_ready(name));
-        // A voter that is starting would miss the handover, and stay silent for a minute.
+        // A voter that is starting would miss the handover, and abstain for a minute.
         let is_needed = |name: &NodeName| {
             !list.names.contains(name)
                 || replies
@@ -245,7 +245,7 @@ fn find_accepted<'a>(replies: impl Iterator<Item = &'a VoterReply>) -> Option<Vo
         .map(|(_, list)| list.clone())
 }
 
-/// The target of all nodes that have one and are not draining.
+/// Returns the target that all nodes share, ignoring nodes that have none or are draining.
 pub(super) fn find_common_target(
     replies: &VoterReplies,
 ) -> Result<Option<VoterSet>, VoterChangeBlocked> {

@@ -18,7 +18,7 @@ use castor_config::Config;
 use castor_proto::time::WallMs;
 use castor_util::clock;
 
-/// The TOTP kind of factor.
+/// Implements `FactorKind` for TOTP.
 #[derive(Debug)]
 pub struct TotpFactor;
 

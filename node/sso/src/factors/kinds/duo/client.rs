@@ -109,7 +109,7 @@ impl DuoApi<'_> {
     /// Checks that Duo is available and accepts the client credentials.
     ///
     /// # Errors
-    /// [`DuoError::Down`] or [`DuoError::Failed`].
+    /// Returns [`DuoError::Down`] during an outage, and [`DuoError::Failed`] for any other failure.
     pub async fn health_check(&self) -> Result<(), DuoError> {
         let checks = &self.factors.duo_checks;
         let before = checks.completed.load(Ordering::SeqCst);
@@ -138,7 +138,8 @@ impl DuoApi<'_> {
     /// Exchanges the authorization code, and returns how the user authenticated.
     ///
     /// # Errors
-    /// The failure mode must not be applied to any error, because Duo may have denied the login.
+    /// Fails if the call fails or Duo does not confirm the login. The caller must never apply the
+    /// failure mode here, because Duo may have denied the login.
     pub async fn exchange_code(
         &self,
         code: &str,

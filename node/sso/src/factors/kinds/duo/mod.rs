@@ -14,7 +14,7 @@ use super::{
 use crate::factors::{CodeVerification, MfaManager, MfaRecord};
 use castor_config::Config;
 
-/// The Duo kind of factor.
+/// Implements `FactorKind` for Duo.
 #[derive(Debug)]
 pub struct DuoFactor;
 

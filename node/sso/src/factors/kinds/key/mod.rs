@@ -33,7 +33,7 @@ const PASSKEY_SUFFIX: &str = "!";
 /// disks at every login.
 const SIGN_COUNT_STORE_INTERVAL: u32 = 10;
 
-/// The WebAuthn kind of factor.
+/// Implements `FactorKind` for WebAuthn.
 #[derive(Debug)]
 pub struct WebauthnFactor;
 
@@ -238,7 +238,8 @@ impl FactorKind for WebauthnFactor {
     }
 }
 
-/// Checked when a key is added. A sealed value holds 16 KiB, and recovery codes must still fit.
+/// The size limit of a record, checked when a key is added. A sealed value holds 16 KiB, and
+/// recovery codes must still fit.
 const MAX_RECORD_BYTES: usize = 14 << 10;
 
 fn purpose(seed: &ChallengeSeed) -> CredentialUse {

@@ -267,7 +267,7 @@ fn login_from_claims(
         logout_state: seal_remote_session(context.sso, &claims.session),
         aliases: aliases.collect(),
     }));
-    // An attribute that several claims feed can be both unknown and present.
+    // An attribute that is mapped from several claims can be both unknown and present.
     for (name, cause) in user.unknown {
         principal
             .attributes

@@ -110,7 +110,7 @@ pub(super) async fn handle_idp_logout_request(
         }
         (Some(reply), None) => send_browser(context, reply, &title),
         (None, _) => {
-            // No page, because the provider may load it in a frame.
+            // Send an empty response, because the provider may load this URL in a frame.
             let mut response = StatusCode::OK.into_response();
             headers::add_private_headers(response.headers_mut(), context.client.https);
             response

@@ -11,7 +11,7 @@ use castor_config::upstream::UpstreamProtocolConfig;
 use castor_upstream::UpstreamProvider;
 use castor_web::pages::ErrorPageKind;
 
-/// The output is identical on all nodes.
+/// Serves Castor's SP metadata, which is identical on all nodes.
 pub(super) async fn sp_metadata(name: Option<Path<String>>, request: HttpRequest) -> Response {
     let config = request.sso.config.load_full();
     let build = |provider: &UpstreamProvider| {
@@ -26,7 +26,7 @@ pub(super) async fn idp_metadata(name: Option<Path<String>>, request: HttpReques
     respond(&request, name, UpstreamProvider::idp_metadata)
 }
 
-/// Without a name, uses the first SAML IdP.
+/// Responds with the metadata for the named IdP, or for the first SAML IdP if there is no name.
 fn respond(
     request: &HttpRequest,
     name: Option<Path<String>>,

@@ -48,7 +48,7 @@ use logout::{handle_idp_logout, handle_idp_logout_request};
 
 /// Marks a form that Castor's own page has posted again.
 const REPOSTED_PARAMETER: &str = "posted_again";
-/// Applies unless `http.max_body` is larger.
+/// The size limit of a posted SAML message, unless `http.max_body` is larger.
 const MAX_SAML_BODY_BYTES: usize = 1 << 20;
 /// Every authentication response has at least one of these parameters.
 const RESPONSE_PARAMETERS: [&str; 5] = ["state", "code", "error", "ticket", "SAMLResponse"];
